@@ -11,7 +11,9 @@ metadata:
     chaos.bloodraven.shipstream.io/without-a-writer: 15s
     chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 5s
     chaos.bloodraven.shipstream.io/runs-end: Succeeded
-    chaos.bloodraven.shipstream.io/during: planned-failover, fencing, emergency, rest
+    chaos.bloodraven.shipstream.io/during: promoting-dragonfly, waiting-for-dragonfly-sync, emergency, rest
+    chaos.bloodraven.shipstream.io/shapes: as-written, stopped, frozen
+    chaos.bloodraven.shipstream.io/matrix: planned-failover, emergency
 spec:
   action: pod-kill
   mode: all

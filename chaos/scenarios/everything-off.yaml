@@ -2,9 +2,9 @@
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:
-  name: control-plane
+  name: api-server
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the control plane
+    chaos.bloodraven.shipstream.io/breaks: the API server
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
@@ -12,7 +12,19 @@ metadata:
 spec:
   action: pod-failure
   mode: all
-  selector: { namespaces: [kube-system] }
+  selector: { namespaces: [kube-system], labelSelectors: { component: kube-apiserver } }
+  duration: 5s
+---
+apiVersion: chaos-mesh.org/v1alpha1
+kind: PodChaos
+metadata:
+  name: etcd
+  annotations:
+    chaos.bloodraven.shipstream.io/breaks: etcd
+spec:
+  action: pod-failure
+  mode: all
+  selector: { namespaces: [kube-system], labelSelectors: { component: etcd } }
   duration: 5s
 ---
 apiVersion: chaos-mesh.org/v1alpha1

@@ -10,6 +10,9 @@ metadata:
     chaos.bloodraven.shipstream.io/stolen: "0"
     chaos.bloodraven.shipstream.io/without-a-writer: 25s
     chaos.bloodraven.shipstream.io/during: rest, planned-failover, fencing, promoting
+    chaos.bloodraven.shipstream.io/shapes: as-written, stopped, frozen
+    chaos.bloodraven.shipstream.io/away: 15s
+    chaos.bloodraven.shipstream.io/matrix: planned-failover
     chaos.bloodraven.shipstream.io/loads: none, long-write, online-alter, prepared-xa
 spec:
   action: container-kill

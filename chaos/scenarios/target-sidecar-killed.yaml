@@ -10,7 +10,9 @@ metadata:
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
     chaos.bloodraven.shipstream.io/without-a-writer: 60s
-    chaos.bloodraven.shipstream.io/during: planned-failover, fencing, promoting
+    chaos.bloodraven.shipstream.io/during: promoting, planned-failover, fencing
+    chaos.bloodraven.shipstream.io/shapes: as-written, stopped, frozen
+    chaos.bloodraven.shipstream.io/matrix: planned-failover, emergency
 spec:
   action: container-kill
   mode: all

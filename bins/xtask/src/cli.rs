@@ -296,6 +296,10 @@ pub struct Chaos {
     /// Plays this tenth of them.
     #[arg(long, value_name = "1..10", conflicts_with = "all", value_parser = clap::value_parser!(u64).range(1..=10))]
     pub part: Option<u64>,
+    /// Chooses from the matrix in place of the catalogue: each part of a group killed, stopped and frozen in each phase, and each cut under each
+    /// load. All of it takes hours.
+    #[arg(long)]
+    pub matrix: bool,
     /// Plays on so many groups at once. Each takes a processor, and 3 GB of memory.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=16))]
     pub jobs: u8,

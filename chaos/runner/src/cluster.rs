@@ -183,6 +183,7 @@ impl Cluster<'_> {
         deleted?;
         let may_lose = before.spec.durability == Durability::Async && was_promoted(before, &after);
         let mut verdict = Verdict::new(&scenario.bounds, may_lose.then_some(&parted), &measured?);
+        verdict.compare_promotion(&scenario.bounds, was_promoted(before, &after));
         match whole {
             Ok(()) => verdict.whole_again_s = Some(whole_again.as_secs_f64()),
             Err(error) => verdict.broken_promises.push(format!("{error:#}")),

@@ -22,6 +22,7 @@ pub mod scenario;
 mod scene;
 mod self_check;
 mod split_brain;
+mod stepper;
 mod suite;
 mod upgrade;
 mod writable;

@@ -173,6 +173,14 @@ impl Verdict {
         }
     }
 
+    /// A promotion breaks a bound where the primary has to stay.
+    pub(crate) fn compare_promotion(&mut self, bounds: &Bounds, was_promoted: bool) {
+        if was_promoted && bounds.primary_stays {
+            let said = "a site was promoted in place of a primary that was well";
+            self.broken_bounds.push(said.to_owned());
+        }
+    }
+
     /// Compares for how long the servers of two sites were open at once with how long they may be.
     pub(crate) fn compare_open(&mut self, looks: &Looks, limit: Duration) {
         // Each scenario begins with a group that answers. Sites that were never seen would pass for ones that were never open.

@@ -99,10 +99,7 @@ impl End {
         let excused = (was_promoted && scenario.may_lose()).then_some(&parted);
         let measured = Measured::of(&judged, self.begun, ended);
         let mut verdict = Verdict::new(&scenario.bounds, excused, &measured);
-        if was_promoted && scenario.bounds.primary_stays {
-            let said = format!("a site was promoted in place of {FIRST}, which was well");
-            verdict.broken_bounds.push(said);
-        }
+        verdict.compare_promotion(&scenario.bounds, was_promoted);
         verdict.compare_open(&seen.looks, open_at_once(scenario, before, &seen));
         match whole {
             Ok(took) => verdict.whole_again_s = Some(took.as_secs_f64()),

@@ -138,5 +138,8 @@ fn judge(outcomes: &[Outcome]) -> anyhow::Result<()> {
     if seen < REPRODUCED_S {
         bail!("without the lease two sites took writes for {seen:.1} s only: the split brain was not reproduced");
     }
+    if verdict("lease_off").is_none_or(|verdict| verdict.gone + verdict.stolen == 0) {
+        bail!("without the lease no acknowledged write was lost: the split brain was not reproduced");
+    }
     Ok(())
 }

@@ -127,7 +127,12 @@ fn finish(
 }
 
 fn chosen(workspace: &Workspace, options: &Chaos) -> anyhow::Result<Vec<Scenario>> {
-    let mut scenarios = Scenario::read_folder(&workspace.path(SCENARIOS))?;
+    let read = if options.matrix {
+        Scenario::read_matrix
+    } else {
+        Scenario::read_folder
+    };
+    let mut scenarios = read(&workspace.path(SCENARIOS))?;
     if !options.only.is_empty() {
         scenarios.retain(|scenario| options.only.iter().any(|name| scenario.name.contains(name)));
         if scenarios.is_empty() {

@@ -210,7 +210,7 @@ fn direction(chaos: &NetworkChaos, shape: Shape) -> Direction {
     match shape {
         Shape::OneWayTo => Direction::To,
         Shape::OneWayFrom => Direction::From,
-        Shape::AsWritten | Shape::Reset | Shape::Frozen => chaos.direction,
+        Shape::AsWritten | Shape::Reset | Shape::Killed | Shape::Stopped | Shape::Frozen => chaos.direction,
     }
 }
 

@@ -52,12 +52,7 @@ pub(crate) fn prepare<'a>(
     object: &Object,
     shape: Shape,
 ) -> anyhow::Result<Box<dyn Breakage + 'a>> {
-    // What has no such shape is broken as it is written, beside what has it.
-    let shape = if object.fault.has(shape) {
-        shape
-    } else {
-        Shape::AsWritten
-    };
+    let shape = object.fault.played_as(shape);
     let prepared = match &object.fault {
         Fault::NetworkChaos(chaos) => cut::prepare(project, pods, chaos, shape),
         Fault::PodChaos(chaos) => process::prepare(project, pods, chaos, shape),

@@ -64,11 +64,11 @@ pub(super) fn prepare<'a>(
     if services.is_empty() {
         bail!("containerNames: none of {:?} is there", chaos.container_names);
     }
-    let how = match (chaos.action, shape == Shape::Frozen) {
-        (PodAction::PodFailure, true) => How::Frozen,
-        (PodAction::PodFailure, false) => How::Stopped,
-        (PodAction::PodKill | PodAction::ContainerKill, false) => How::Ended(Duration::from_secs(chaos.grace_period)),
-        (PodAction::PodKill | PodAction::ContainerKill, true) => bail!("only a pod-failure can stand still"),
+    let how = match (chaos.action, shape) {
+        (_, Shape::Frozen) => How::Frozen,
+        (_, Shape::Killed) => How::Ended(Duration::ZERO),
+        (_, Shape::Stopped) | (PodAction::PodFailure, _) => How::Stopped,
+        (PodAction::PodKill | PodAction::ContainerKill, _) => How::Ended(Duration::from_secs(chaos.grace_period)),
     };
     let containers = containers(project, &services)?;
     Ok(Box::new(Away {

@@ -23,7 +23,7 @@ pub struct Container {
     /// Its address for the other sites.
     pub address: Ipv4Addr,
     /// Its first process.
-    pid: u32,
+    pub(crate) pid: u32,
 }
 
 impl Container {

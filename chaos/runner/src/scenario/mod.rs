@@ -4,7 +4,10 @@
 //! chaos/scenarios/*.yaml ─► objects, annotations ─► one scenario, and one more for each other load, moment, shape or subset
 //! ```
 
+mod during;
 pub mod object;
+#[cfg(test)]
+mod tests;
 mod words;
 
 use std::fmt;
@@ -15,15 +18,17 @@ use anyhow::{Context, bail};
 use bloodraven_types::ConfigDuration;
 use bloodraven_types::words::{Durability, Outcome as FailoverOutcome};
 
+pub use during::During;
 use object::{Fault, Object};
-pub use words::{During, Load, Shape};
+use words::RunKind;
+pub use words::{Load, Shape};
 
 /// What all annotations of scenarios begin with.
 const PREFIX: &str = "chaos.bloodraven.shipstream.io/";
 /// Annotations of each object.
-const OF_OBJECTS: [&str; 2] = ["breaks", "after"];
+const OF_OBJECTS: [&str; 3] = ["breaks", "after", "away"];
 /// Annotations of a file's first object, which hold for all of the file.
-const OF_FILES: [&str; 14] = [
+const OF_FILES: [&str; 15] = [
     "overlap",
     "gone",
     "stolen",
@@ -37,8 +42,21 @@ const OF_FILES: [&str; 14] = [
     "during",
     "shapes",
     "subsets",
+    "matrix",
     "durability",
 ];
+
+/// How long a scenario goes on after a fault that happens in a moment.
+const MOMENT: Duration = Duration::from_secs(2);
+
+/// Which scenarios the files are read for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Set {
+    /// Each file as written, and with one word changed at a time.
+    Catalogue,
+    /// With two words changed at a time: shape and phase, or subset and load or shape.
+    Matrix,
+}
 
 /// Something to be played.
 #[derive(Clone, Debug)]
@@ -83,6 +101,15 @@ pub struct Bounds {
 impl Scenario {
     /// Reads every file of a folder, in the order of their names.
     pub fn read_folder(folder: &Path) -> anyhow::Result<Vec<Self>> {
+        Self::read_files(folder, Set::Catalogue)
+    }
+
+    /// The matrix of the folder's files that have the annotation `matrix` or `subsets`.
+    pub fn read_matrix(folder: &Path) -> anyhow::Result<Vec<Self>> {
+        Self::read_files(folder, Set::Matrix)
+    }
+
+    fn read_files(folder: &Path, set: Set) -> anyhow::Result<Vec<Self>> {
         let reading = || format!("reading {}", folder.display());
         let entries: Result<Vec<_>, _> = std::fs::read_dir(folder).with_context(reading)?.collect();
         let mut files: Vec<_> = entries
@@ -97,13 +124,17 @@ impl Scenario {
             let reading = || format!("reading {}", file.display());
             let name = file.file_stem().and_then(|stem| stem.to_str()).with_context(reading)?;
             let text = std::fs::read_to_string(file).with_context(reading)?;
-            scenarios.extend(Self::read(name, &text).with_context(reading)?);
+            scenarios.extend(Self::read_set(name, &text, set).with_context(reading)?);
         }
         Ok(scenarios)
     }
 
     /// The scenarios of one file.
     pub fn read(name: &str, text: &str) -> anyhow::Result<Vec<Self>> {
+        Self::read_set(name, text, Set::Catalogue)
+    }
+
+    fn read_set(name: &str, text: &str, set: Set) -> anyhow::Result<Vec<Self>> {
         let objects = Object::read_all(text)?;
         check_annotations(&objects)?;
         let first = objects.first().context("it holds no object")?;
@@ -112,6 +143,7 @@ impl Scenario {
         let loads = words::list(said("loads"))?;
         let moments = words::list(said("during"))?;
         let shapes = words::list(said("shapes"))?;
+        let kinds = words::list(said("matrix"))?;
         let durability = said("durability").map_or(Ok(Durability::SemiSync), promised)?;
         if let Some(shape) = shapes
             .iter()
@@ -130,35 +162,51 @@ impl Scenario {
             durability,
             bounds,
         };
-        let mut scenarios = as_written.all((&loads, &moments, &shapes), subsets);
+        let mut scenarios = match set {
+            Set::Catalogue => as_written.all((&loads, &moments, &shapes), subsets),
+            Set::Matrix if subsets => as_written.matrix_of_subsets(&loads, &shapes),
+            Set::Matrix => as_written.matrix(&kinds, &shapes),
+        };
         if let Some(bound) = at_rest {
-            let mut played = scenarios
-                .iter_mut()
-                .filter(|scenario| scenario.during == During::Rest)
-                .peekable();
-            if played.peek().is_none() {
+            if !moments.is_empty() && !moments.contains(&During::Rest) {
                 bail!("{PREFIX}without-a-writer-at-rest: nothing in the file is played at rest");
             }
             // Where clients are to notice next to nothing, the primary is well.
-            played.for_each(|scenario| {
+            for scenario in scenarios.iter_mut().filter(|scenario| scenario.during == During::Rest) {
                 scenario.bounds.without_writer = bound;
                 scenario.bounds.primary_stays = true;
-            });
+            }
         }
         Ok(scenarios)
+    }
+
+    /// Each shape at rest and in each phase of these kinds of run.
+    fn matrix(&self, kinds: &[RunKind], shapes: &[Shape]) -> Vec<Self> {
+        let rest = kinds.first().map(|_| During::Rest);
+        let phases = kinds.iter().flat_map(|kind| During::phases(*kind));
+        let mut scenarios = Vec::new();
+        for during in rest.into_iter().chain(phases) {
+            let there = self.with(&during, |scenario| scenario.during = during);
+            scenarios.push(there.clone());
+            scenarios.extend(shapes.iter().skip(1).map(|shape| there.shaped(*shape)));
+        }
+        scenarios
+    }
+
+    /// Each choice of objects under each further load, and in each further shape.
+    fn matrix_of_subsets(&self, loads: &[Load], shapes: &[Shape]) -> Vec<Self> {
+        let mut scenarios = Vec::new();
+        for subset in self.proper_subsets() {
+            scenarios.extend(loads.iter().skip(1).map(|load| subset.loaded(*load)));
+            scenarios.extend(shapes.iter().skip(1).map(|shape| subset.shaped(*shape)));
+        }
+        scenarios
     }
 
     /// The scenario as written, and one more for each further word and, if asked for, for each choice of objects.
     fn all(&self, (loads, moments, shapes): (&[Load], &[During], &[Shape]), subsets: bool) -> Vec<Self> {
         let mut scenarios = vec![self.clone()];
-        // A primary whose commits wait for other sites takes no writes once it is cut off, fenced or not. Where the fence is the question
-        // they do not wait, so that one which does not come is seen.
-        for &load in loads.iter().skip(1) {
-            scenarios.push(self.with(&load, |scenario| {
-                scenario.load = load;
-                scenario.durability = Durability::Async;
-            }));
-        }
+        scenarios.extend(loads.iter().skip(1).map(|load| self.loaded(*load)));
         for &during in moments.iter().skip(1) {
             scenarios.push(self.with(&during, |scenario| scenario.during = during));
         }
@@ -167,12 +215,11 @@ impl Scenario {
         if subsets {
             for subset in self.proper_subsets() {
                 scenarios.push(subset.clone());
-                // All but one, which may be what the group still decides by, are broken in every way. One alone is also refused.
+                // All but one, which may be what the group still decides by, are broken in every way. Each other choice is also refused.
                 let is_all_but_one = subset.objects.len() + 1 == self.objects.len();
-                let is_alone = subset.objects.len() == 1;
                 let is_played = |shape: &&Shape| {
                     let can_be = subset.objects.iter().any(|object| object.fault.has(**shape));
-                    can_be && (is_all_but_one || is_alone && **shape == Shape::Reset)
+                    can_be && (is_all_but_one || **shape == Shape::Reset)
                 };
                 scenarios.extend(other_shapes.iter().filter(is_played).map(|shape| subset.shaped(*shape)));
             }
@@ -203,7 +250,7 @@ impl Scenario {
     pub fn wakes_a_server(&self) -> bool {
         let mut faults = self.objects.iter().map(|object| &object.fault);
         self.shape == Shape::Frozen
-            && faults.any(|fault| matches!(fault, Fault::PodChaos(chaos) if chaos.selector.is_of_servers()))
+            && faults.any(|fault| matches!(fault, Fault::PodChaos(chaos) if chaos.is_of_servers()))
     }
 
     /// What is broken, in the words of the objects.
@@ -218,6 +265,16 @@ impl Scenario {
         scenario.name = format!("{}+{what}", self.name);
         change(&mut scenario);
         scenario
+    }
+
+    /// The same under another load.
+    fn loaded(&self, load: Load) -> Self {
+        self.with(&load, |scenario| {
+            scenario.load = load;
+            // A primary whose commits wait for other sites takes no writes once it is cut off, fenced or not. Where the fence is the question
+            // they do not wait, so that one which does not come is seen.
+            scenario.durability = Durability::Async;
+        })
     }
 
     /// The same, broken in another way.
@@ -272,6 +329,15 @@ impl Bounds {
 }
 
 impl Object {
+    /// How long it stays broken in this shape.
+    pub(crate) fn lasts_for(&self, shape: Shape) -> anyhow::Result<Duration> {
+        match (self.fault.played_as(shape), self.duration()) {
+            (Shape::Killed, _) => Ok(MOMENT),
+            (Shape::Stopped | Shape::Frozen, None) => duration(annotation(self, "away").unwrap_or("5s")),
+            (_, written) => Ok(written.unwrap_or(MOMENT)),
+        }
+    }
+
     /// How long after the scenario's first fault this one comes.
     pub fn after(&self) -> anyhow::Result<Duration> {
         annotation(self, "after").map_or(Ok(Duration::ZERO), duration)
@@ -311,6 +377,8 @@ fn check_annotations(objects: &[Object]) -> anyhow::Result<()> {
             bail!("{name}: {PREFIX}breaks has to say what it breaks");
         }
         object.after().with_context(|| format!("{name}: {PREFIX}after"))?;
+        let away = annotation(object, "away").map(duration).transpose();
+        away.with_context(|| format!("{name}: {PREFIX}away"))?;
         if object.lasts() && object.duration().is_none() {
             bail!("{name}: it never ends without spec.duration");
         }
@@ -350,106 +418,4 @@ fn duration(text: &str) -> anyhow::Result<Duration> {
 
 fn number(text: &str) -> anyhow::Result<u64> {
     text.parse().with_context(|| format!("{text:?} is no number"))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-    use std::path::Path;
-
-    use super::{During, Load, Scenario, Shape};
-
-    const CUTS: &str = "
-apiVersion: chaos-mesh.org/v1alpha1
-kind: NetworkChaos
-metadata:
-  name: one
-  annotations:
-    chaos.bloodraven.shipstream.io/breaks: the first link
-    chaos.bloodraven.shipstream.io/overlap: 0s
-    chaos.bloodraven.shipstream.io/gone: \"0\"
-    chaos.bloodraven.shipstream.io/stolen: \"0\"
-    chaos.bloodraven.shipstream.io/without-a-writer: 25s
-    chaos.bloodraven.shipstream.io/loads: none, backup-lock
-    chaos.bloodraven.shipstream.io/during: rest, planned-failover
-    chaos.bloodraven.shipstream.io/shapes: as-written, reset
-    chaos.bloodraven.shipstream.io/subsets: \"true\"
-spec: { action: partition, mode: all, selector: { labelSelectors: { a: b } }, direction: both, duration: 20s }
----
-apiVersion: chaos-mesh.org/v1alpha1
-kind: PodChaos
-metadata: { name: two, annotations: { chaos.bloodraven.shipstream.io/breaks: a pod } }
-spec: { action: pod-kill, mode: one, selector: { labelSelectors: { a: b } } }
-";
-
-    /// One file is the scenario that it spells out, one more for each other load, moment and shape, and one for each choice of its objects.
-    #[test]
-    fn a_file_is_several_scenarios() {
-        let scenarios = Scenario::read("cuts", CUTS).unwrap();
-        let names: Vec<&str> = scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
-        let expected = [
-            "cuts",
-            "cuts+backup-lock",
-            "cuts+planned-failover",
-            "cuts+reset",
-            "cuts:one",
-            "cuts:one+reset",
-            "cuts:two",
-        ];
-        assert_eq!(names, expected);
-        assert_eq!(scenarios[0].load, Load::None);
-        assert_eq!(scenarios[1].load, Load::BackupLock);
-        assert_eq!(scenarios[2].during, During::PlannedFailover);
-        assert_eq!(scenarios[3].shape, Shape::Reset);
-        assert_eq!(scenarios[6].breaks(), "a pod");
-    }
-
-    /// At rest another bound may hold for the time without a writer, and then no site may be promoted. One that no scenario has is refused.
-    #[test]
-    fn at_rest_less_is_allowed() {
-        let at_rest =
-            "chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 5s\n    chaos.bloodraven.shipstream.io/loads:";
-        let text = CUTS.replacen("chaos.bloodraven.shipstream.io/loads:", at_rest, 1);
-        for scenario in Scenario::read("cuts", &text).unwrap() {
-            let is_at_rest = scenario.during == During::Rest;
-            let bound = if is_at_rest { 5 } else { 25 };
-            assert_eq!(scenario.bounds.without_writer.as_secs(), bound, "{}", scenario.name);
-            assert_eq!(scenario.bounds.primary_stays, is_at_rest, "{}", scenario.name);
-        }
-        let never = text.replacen("during: rest, planned-failover", "during: planned-failover", 1);
-        let said = format!("{:#}", Scenario::read("cuts", &never).unwrap_err());
-        assert!(said.contains("at rest"), "{said}");
-    }
-
-    /// What is misspelt, missing or not played is refused by name.
-    #[test]
-    fn mistakes_are_named() {
-        let refused = |text: &str| format!("{:#}", Scenario::read("cuts", text).unwrap_err());
-        for (from, to, named) in [
-            ("/gone:", "/lost:", "lost is unknown"),
-            ("backup-lock", "backups", "backups"),
-            ("25s", "soon", "soon"),
-            ("duration: 20s", "device: eth0", "device"),
-            (", duration: 20s", "", "duration"),
-            ("action: pod-kill", "action: pod-failure", "duration"),
-            ("subsets: \"true\"", "subsets: \"yes\"", "yes"),
-            ("as-written, reset", "as-written, frozen", "frozen"),
-            ("v1alpha1\nkind: PodChaos", "v2\nkind: PodChaos", "v2"),
-            ("{ chaos.bloodraven.shipstream.io/breaks: a pod }", "{}", "breaks"),
-        ] {
-            assert!(CUTS.contains(from), "{from}");
-            let said = refused(&CUTS.replacen(from, to, 1));
-            assert!(said.contains(named), "{from} ─► {to}: {said}");
-        }
-    }
-
-    /// Every scenario of the catalogue can be read, has a name of its own, and there are at least sixty.
-    #[test]
-    fn the_catalogue_is_read() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
-        let scenarios = Scenario::read_folder(&folder).unwrap();
-        let names: BTreeSet<&str> = scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
-        assert_eq!(names.len(), scenarios.len());
-        assert!(names.len() >= 60, "{}", names.len());
-    }
 }

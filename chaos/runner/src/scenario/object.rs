@@ -70,8 +70,15 @@ impl Fault {
             Shape::Reset | Shape::OneWayTo | Shape::OneWayFrom => {
                 matches!(self, Self::NetworkChaos(chaos) if chaos.action == NetworkAction::Partition)
             }
-            Shape::Frozen => matches!(self, Self::PodChaos(chaos) if chaos.action == PodAction::PodFailure),
+            Shape::Killed => matches!(self, Self::PodChaos(chaos) if chaos.action == PodAction::PodFailure),
+            Shape::Stopped => matches!(self, Self::PodChaos(chaos) if chaos.action != PodAction::PodFailure),
+            Shape::Frozen => matches!(self, Self::PodChaos(_)),
         }
+    }
+
+    /// What has no such shape is broken as it is written, beside what has it.
+    pub(crate) fn played_as(&self, shape: Shape) -> Shape {
+        if self.has(shape) { shape } else { Shape::AsWritten }
     }
 }
 
@@ -85,15 +92,6 @@ pub struct Selector {
     /// Labels that they have.
     #[serde(default)]
     pub label_selectors: BTreeMap<String, String>,
-}
-
-impl Selector {
-    /// Whether it means the pods of MySQL servers.
-    pub(super) fn is_of_servers(&self) -> bool {
-        self.label_selectors
-            .get("app.kubernetes.io/name")
-            .is_some_and(|name| name == "mysql")
-    }
 }
 
 /// How many of the pods.
@@ -217,6 +215,15 @@ pub struct PodChaos {
     /// With `pod-kill`: how many seconds they may take to end.
     #[serde(default)]
     pub grace_period: u64,
+}
+
+impl PodChaos {
+    /// Whether it means MySQL servers, alone or with their pods.
+    pub(super) fn is_of_servers(&self) -> bool {
+        let is_mysql = |name: &String| name == "mysql";
+        let pods = self.selector.label_selectors.get("app.kubernetes.io/name");
+        pods.is_some_and(is_mysql) && (self.container_names.is_empty() || self.container_names.iter().any(is_mysql))
+    }
 }
 
 /// The kind of death.

@@ -65,27 +65,13 @@ words!(
 );
 
 words!(
-    /// What the group does when the fault comes.
-    During {
-        /// Nothing.
+    /// A kind of run, in each of whose phases the matrix plays a fault.
+    RunKind {
+        /// A planned failover.
         #[default]
-        Rest = "rest",
-        /// An administrator has just asked for a planned failover.
-        PlannedFailover = "planned-failover",
-        /// The source of a planned failover is being fenced, or was.
-        Fencing = "fencing",
-        /// The target of a planned failover is being opened, or was.
-        Promoting = "promoting",
-        /// The primary's server has been killed, and an emergency has begun.
+        Planned = "planned-failover",
+        /// An emergency.
         Emergency = "emergency",
-        /// The role is moved 6 times in a row.
-        SixFailovers = "6-failovers",
-        /// The role is moved 24 times in a row.
-        ManyFailovers = "24-failovers",
-        /// An administrator asks for the opposite of what another one has just asked for.
-        TwoRequests = "two-requests",
-        /// Two administrators have just asked for the same planned failover, at the same moment.
-        TwoAtOnce = "two-at-once",
     }
 );
 
@@ -101,27 +87,14 @@ words!(
         OneWayTo = "one-way-to",
         /// The target does not reach the pods and is reached.
         OneWayFrom = "one-way-from",
-        /// Pods that fail stand still and keep their connections.
+        /// Pods are killed, and started again at once.
+        Killed = "killed",
+        /// Pods or containers are killed, and stay away for a while.
+        Stopped = "stopped",
+        /// Pods or containers stand still and keep their connections.
         Frozen = "frozen",
     }
 );
-
-impl During {
-    /// How often the role is moved in a row.
-    pub(crate) const fn failovers(self) -> usize {
-        match self {
-            Self::SixFailovers => 6,
-            Self::ManyFailovers => 24,
-            Self::Rest
-            | Self::PlannedFailover
-            | Self::Fencing
-            | Self::Promoting
-            | Self::Emergency
-            | Self::TwoRequests
-            | Self::TwoAtOnce => 0,
-        }
-    }
-}
 
 /// Reads words with commas between them.
 pub(super) fn list<T: FromStr<Err = anyhow::Error>>(text: Option<&str>) -> anyhow::Result<Vec<T>> {

@@ -1,11 +1,12 @@
 //! What happens in a scenario: the load begins, the moment comes, things break, and each is healed when its time is over.
 
+mod moment;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use bloodraven_stack::Asked;
-use bloodraven_types::annotation::PLANNED_FAILOVER;
-use bloodraven_types::words::{EmergencyOutcome, EmergencyPhase, Outcome, Phase};
+use bloodraven_types::words::{EmergencyOutcome, Outcome, Phase};
 use bloodraven_types::{Group, PlannedFailover, RunId};
 use jiff::Timestamp;
 
@@ -13,15 +14,16 @@ use crate::clients::{CANDIDATES, Clients};
 use crate::fault::{self, Breakage};
 use crate::load::Running;
 use crate::observer::{Observer, now};
-use crate::playground::{ComposeGroup, Events, Pods, docker};
+use crate::playground::{ComposeGroup, Events, Pods};
 use crate::scenario::object::Object;
 use crate::scenario::{During, Scenario};
+use crate::stepper::Stepper;
 
 /// Where the role is when a scenario begins.
 pub(crate) const FIRST: &str = CANDIDATES[0];
 /// Where it can go.
 const SECOND: &str = CANDIDATES[1];
-/// How long a scenario goes on after a fault that happens in a moment.
+/// How long a read of the group may take, and how long before the end of the faults a client is restarted at the latest.
 const MOMENT: Duration = Duration::from_secs(2);
 /// How long a run or an emergency may take to come to where the fault is to meet it.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -43,6 +45,8 @@ pub(crate) struct Scene<'a> {
     second: Option<(Asked, Events)>,
     /// The latest emergency before the one that the fault is to meet.
     known: Option<RunId>,
+    /// Keeps the run in its phase until the faults have begun.
+    held: Option<Stepper>,
     /// When the last fault has ended.
     pub(crate) healed: Instant,
     /// What was broken, and when.
@@ -83,6 +87,7 @@ impl<'a> Scene<'a> {
             broken: Vec::new(),
             second: None,
             known: None,
+            held: None,
             healed: Instant::now(),
             windows: Vec::new(),
             runs: Vec::new(),
@@ -109,11 +114,15 @@ impl<'a> Scene<'a> {
             return Ok(());
         };
         let broken = Instant::now();
+        let held = self.held.take();
         self.begin(first)?;
+        match held {
+            Some(held) => drop(held),
+            None => self.check_moment(&asked).await?,
+        }
         if load.is_over() {
             bail!("the load {} was over when the fault came", self.scenario.load);
         }
-        self.check_moment(&asked).await?;
         self.prove()?;
         for to in [SECOND, FIRST]
             .into_iter()
@@ -132,7 +141,7 @@ impl<'a> Scene<'a> {
         load.end().await?;
         for asked in &asked {
             match self.group.end_of(asked).await {
-                Ok(run) => self.note(&run, self.scenario.bounds.runs_end),
+                Ok(run) => self.note(&run, self.wanted_end()),
                 Err(error) => self.failures.push(format!("{DOES_NOT_END}: {error:#}")),
             }
         }
@@ -151,7 +160,10 @@ impl<'a> Scene<'a> {
         let began = Instant::now();
         while self.group.events(REJECTED).await? == *before {
             if second.run(&self.group.object.read().await?).is_some() {
-                self.runs.push(told(&self.group.end_of(second).await?));
+                match self.group.end_of(second).await {
+                    Ok(run) => self.note(&run, None),
+                    Err(error) => self.failures.push(format!("{DOES_NOT_END}: {error:#}")),
+                }
                 return Ok(());
             }
             if began.elapsed() > PATIENCE {
@@ -177,106 +189,11 @@ impl<'a> Scene<'a> {
         healed.into_iter().collect()
     }
 
-    /// Brings the group to where the fault is to meet it; none when it does not come there, although nothing is broken yet.
-    async fn moment(&mut self) -> anyhow::Result<Option<Vec<Asked>>> {
-        match self.scenario.during {
-            During::Rest | During::SixFailovers | During::ManyFailovers => Ok(Some(Vec::new())),
-            During::PlannedFailover => Ok(Some(vec![self.ask(SECOND).await?])),
-            During::Fencing => self.run_at(Phase::Fencing).await,
-            During::Promoting => self.run_at(Phase::Promoting).await,
-            During::TwoAtOnce => Ok(Some(vec![self.ask_twice(SECOND).await?])),
-            During::TwoRequests => {
-                let first = self.ask(SECOND).await?;
-                let is_live = |group: &Group| first.run(group).is_some();
-                if self.reaches("a run", is_live).await.is_none() {
-                    return Ok(None);
-                }
-                let before = self.group.events(REJECTED).await?;
-                // The opposite of what is being done.
-                self.second = Some((self.ask(FIRST).await?, before));
-                Ok(Some(vec![first]))
-            }
-            During::Emergency => {
-                let before = self.group.emergency().await?;
-                self.known = before;
-                self.observer.add(format!("killed: mysqld of {FIRST}"));
-                docker(["kill", &self.group.project.container(&format!("mysql-{FIRST}"))?])?;
-                let begun = |group: &Group| {
-                    let run = group.status.emergency.as_ref();
-                    run.is_some_and(|run| Some(run.run_id) != before && run.phase != EmergencyPhase::Detected)
-                };
-                Ok(self.reaches("an emergency", begun).await.map(|_| Vec::new()))
-            }
-        }
-    }
-
-    /// Waits until the group is so. Nothing is broken yet, so that it has no excuse for not coming there.
-    async fn reaches(&mut self, what: &str, is_so: impl FnMut(&Group) -> bool) -> Option<Group> {
-        match self.group.object.wait_until(what, PATIENCE, is_so).await {
-            Ok(group) => Some(group),
-            Err(error) => {
-                self.failures.push(format!("before anything was broken: {error}"));
-                None
-            }
-        }
-    }
-
-    /// Asks for a planned failover, and waits until it is in this phase, or after it.
-    async fn run_at(&mut self, phase: Phase) -> anyhow::Result<Option<Vec<Asked>>> {
-        let asked = self.ask(SECOND).await?;
-        let is_there = |group: &Group| asked.run(group).is_some_and(|run| run.phase >= phase);
-        let Some(group) = self.reaches(phase.as_str(), is_there).await else {
-            return Ok(None);
-        };
-        let run = asked.run(&group);
-        if let Some(run) = run.filter(|run| matches!(run.phase, Phase::RollingBack | Phase::Failed)) {
-            self.failures.push(without_fault(run));
-            return Ok(None);
-        }
-        Ok(Some(vec![asked]))
-    }
-
-    /// Two administrators ask for the same, neither of whom has seen a run begin.
-    async fn ask_twice(&self, to: &str) -> anyhow::Result<Asked> {
-        self.observer
-            .add(format!("asked twice at once: planned failover to {to}"));
-        let group = self.group;
-        let before = group.object.read().await?.run().map(|run| run.run_id);
-        let annotate = || group.annotate(&format!("{PLANNED_FAILOVER}={to}"));
-        std::thread::scope(|scope| {
-            let other = scope.spawn(annotate);
-            let one = annotate();
-            let other = other.join().unwrap_or_else(|_| bail!("a request panicked"));
-            one.and(other)
-        })?;
-        Ok(Asked { before })
-    }
-
-    async fn ask(&self, to: &str) -> anyhow::Result<Asked> {
-        self.observer.add(format!("asked: planned failover to {to}"));
-        self.group.ask(to).await
-    }
-
-    /// An error when the run had succeeded before anything was broken. One that had failed by then has no excuse; one that has failed since may
-    /// have done so for the fault, and is judged by its end.
-    async fn check_moment(&mut self, asked: &[Asked]) -> anyhow::Result<()> {
-        // An API server that is broken itself cannot say it.
-        let Ok(Ok(group)) = tokio::time::timeout(MOMENT, self.group.object.read()).await else {
-            return Ok(());
-        };
-        let runs = || asked.iter().filter_map(|asked| asked.run(&group));
-        let broken = self.windows.first().map(|window| window.from).unwrap_or_default();
-        let had_failed = runs().find(|run| {
-            let result = run.result.as_ref();
-            run.phase == Phase::Failed && result.is_some_and(|result| result.completion_time.inner() < broken)
-        });
-        if let Some(run) = had_failed {
-            self.failures.push(without_fault(run));
-        }
-        let over = runs().find(|run| run.phase == Phase::Succeeded);
-        over.map_or(Ok(()), |run| {
-            bail!("the planned failover was over before: {}", told(run))
-        })
+    /// How the run that the fault meets has to end. One that would have to succeed has to finish a rollback that it is in.
+    fn wanted_end(&self) -> Option<Outcome> {
+        let rolls_back = self.scenario.during == During::PlannedPhase(Phase::RollingBack);
+        let wanted = self.scenario.bounds.runs_end?;
+        Some(if rolls_back { Outcome::RolledBack } else { wanted })
     }
 
     /// Remembers how a run has ended, and compares that with how it had to.
@@ -295,7 +212,7 @@ impl<'a> Scene<'a> {
 
     /// Waits until a site was promoted in place of the one whose server was killed: it stays down until then.
     pub(crate) async fn await_promotion(&mut self) {
-        if self.scenario.during != During::Emergency || !self.failures.is_empty() {
+        if !self.scenario.during.is_emergency() || !self.failures.is_empty() {
             return;
         }
         let (known, limit) = (self.known, self.scenario.bounds.whole_again);
@@ -321,7 +238,7 @@ impl<'a> Scene<'a> {
     /// Makes ready to break these.
     fn prepare<'o>(&self, pods: &Pods, objects: impl Iterator<Item = &'o Object>) -> anyhow::Result<Vec<Broken<'a>>> {
         let prepare = |object: &Object| {
-            let lasts = object.duration().unwrap_or(MOMENT);
+            let lasts = object.lasts_for(self.scenario.shape)?;
             Ok(Broken {
                 name: object.metadata.name.clone(),
                 what: fault::prepare(self.group.project, pods, object, self.scenario.shape)?,
@@ -409,14 +326,6 @@ impl<'a> Scene<'a> {
         }
         Ok(())
     }
-}
-
-fn without_fault(run: &PlannedFailover) -> String {
-    format!(
-        "a planned failover went wrong before anything was broken: {}: {}",
-        told(run),
-        run.message
-    )
 }
 
 fn told(run: &PlannedFailover) -> String {

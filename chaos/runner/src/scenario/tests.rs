@@ -1,0 +1,127 @@
+//! What files of scenarios are read as.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::{During, Load, RunKind, Scenario, Shape};
+
+const CUTS: &str = "
+apiVersion: chaos-mesh.org/v1alpha1
+kind: NetworkChaos
+metadata:
+  name: one
+  annotations:
+    chaos.bloodraven.shipstream.io/breaks: the first link
+    chaos.bloodraven.shipstream.io/overlap: 0s
+    chaos.bloodraven.shipstream.io/gone: \"0\"
+    chaos.bloodraven.shipstream.io/stolen: \"0\"
+    chaos.bloodraven.shipstream.io/without-a-writer: 25s
+    chaos.bloodraven.shipstream.io/loads: none, backup-lock
+    chaos.bloodraven.shipstream.io/during: rest, planned-failover
+    chaos.bloodraven.shipstream.io/shapes: as-written, reset
+    chaos.bloodraven.shipstream.io/subsets: \"true\"
+spec: { action: partition, mode: all, selector: { labelSelectors: { a: b } }, direction: both, duration: 20s }
+---
+apiVersion: chaos-mesh.org/v1alpha1
+kind: PodChaos
+metadata: { name: two, annotations: { chaos.bloodraven.shipstream.io/breaks: a pod } }
+spec: { action: pod-kill, mode: one, selector: { labelSelectors: { a: b } } }
+";
+
+/// One file is the scenario that it spells out, one more for each other load, moment and shape, and one for each choice of its objects.
+#[test]
+fn a_file_is_several_scenarios() {
+    let scenarios = Scenario::read("cuts", CUTS).unwrap();
+    let names: Vec<&str> = scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
+    let expected = [
+        "cuts",
+        "cuts+backup-lock",
+        "cuts+planned-failover",
+        "cuts+reset",
+        "cuts:one",
+        "cuts:one+reset",
+        "cuts:two",
+    ];
+    assert_eq!(names, expected);
+    assert_eq!(scenarios[0].load, Load::None);
+    assert_eq!(scenarios[1].load, Load::BackupLock);
+    assert_eq!(scenarios[2].during, During::PlannedFailover);
+    assert_eq!(scenarios[3].shape, Shape::Reset);
+    assert_eq!(scenarios[6].breaks(), "a pod");
+}
+
+/// At rest another bound may hold for the time without a writer, and then no site may be promoted. One that no scenario has is refused.
+#[test]
+fn at_rest_less_is_allowed() {
+    let at_rest =
+        "chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 5s\n    chaos.bloodraven.shipstream.io/loads:";
+    let text = CUTS.replacen("chaos.bloodraven.shipstream.io/loads:", at_rest, 1);
+    for scenario in Scenario::read("cuts", &text).unwrap() {
+        let is_at_rest = scenario.during == During::Rest;
+        let bound = if is_at_rest { 5 } else { 25 };
+        assert_eq!(scenario.bounds.without_writer.as_secs(), bound, "{}", scenario.name);
+        assert_eq!(scenario.bounds.primary_stays, is_at_rest, "{}", scenario.name);
+    }
+    let never = text.replacen("during: rest, planned-failover", "during: planned-failover", 1);
+    let said = format!("{:#}", Scenario::read("cuts", &never).unwrap_err());
+    assert!(said.contains("at rest"), "{said}");
+}
+
+/// What is misspelt, missing or not played is refused by name.
+#[test]
+fn mistakes_are_named() {
+    let refused = |text: &str| format!("{:#}", Scenario::read("cuts", text).unwrap_err());
+    for (from, to, named) in [
+        ("/gone:", "/lost:", "lost is unknown"),
+        ("backup-lock", "backups", "backups"),
+        ("25s", "soon", "soon"),
+        ("duration: 20s", "device: eth0", "device"),
+        (", duration: 20s", "", "duration"),
+        ("action: pod-kill", "action: pod-failure", "duration"),
+        ("subsets: \"true\"", "subsets: \"yes\"", "yes"),
+        ("as-written, reset", "as-written, killed", "killed"),
+        ("v1alpha1\nkind: PodChaos", "v2\nkind: PodChaos", "v2"),
+        ("{ chaos.bloodraven.shipstream.io/breaks: a pod }", "{}", "breaks"),
+    ] {
+        assert!(CUTS.contains(from), "{from}");
+        let said = refused(&CUTS.replacen(from, to, 1));
+        assert!(said.contains(named), "{from} ─► {to}: {said}");
+    }
+}
+
+/// Every scenario of the catalogue can be read, has a name of its own, and there are at least sixty.
+#[test]
+fn the_catalogue_is_read() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
+    let scenarios = Scenario::read_folder(&folder).unwrap();
+    let names: BTreeSet<&str> = scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
+    assert_eq!(names.len(), scenarios.len());
+    assert!(names.len() >= 60, "{}", names.len());
+}
+
+/// The catalogue has a fault in every phase. The matrix kills, stops and freezes each part of a group at rest and in every phase.
+#[test]
+fn every_phase_meets_a_fault() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
+    let (catalogue, matrix) = (
+        Scenario::read_folder(&folder).unwrap(),
+        Scenario::read_matrix(&folder).unwrap(),
+    );
+    let phases = [RunKind::Planned, RunKind::Emergency]
+        .into_iter()
+        .flat_map(During::phases);
+    let programs = bloodraven_stack::Program::ALL.map(|program| program.name().trim_start_matches("bloodraven-"));
+    for during in phases.chain([During::Rest]) {
+        assert!(catalogue.iter().any(|scenario| scenario.during == during), "{during}");
+        for part in programs
+            .into_iter()
+            .chain(["mysqld", "sidecar", "nats", "etcd", "api-server", "cache"])
+        {
+            let there = matrix.iter().filter(|scenario| {
+                scenario.during == during && !scenario.name.contains(':') && scenario.objects[0].metadata.name == part
+            });
+            let shapes: BTreeSet<String> = there.map(|scenario| scenario.shape.to_string()).collect();
+            assert_eq!(shapes.len(), 3, "{part} during {during}: {shapes:?}");
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! Brings the group to the moment at which the faults of a scenario are to begin, and checks that they have met it.
+
+use anyhow::bail;
+use bloodraven_stack::Asked;
+use bloodraven_types::annotation::PLANNED_FAILOVER;
+use bloodraven_types::words::{EmergencyPhase, Phase};
+use bloodraven_types::{Group, PlannedFailover, RunId};
+use mysql_async::prelude::Queryable as _;
+
+use super::{FIRST, MOMENT, PATIENCE, REJECTED, SECOND, Scene, told};
+use crate::playground::docker;
+use crate::scenario::During;
+use crate::stepper::Stepper;
+
+impl Scene<'_> {
+    /// Brings the group to where the fault is to meet it; none when it does not come there, although nothing is broken yet.
+    pub(super) async fn moment(&mut self) -> anyhow::Result<Option<Vec<Asked>>> {
+        match self.scenario.during {
+            During::Rest | During::Failovers(_) => Ok(Some(Vec::new())),
+            During::PlannedFailover => Ok(Some(vec![self.ask(SECOND).await?])),
+            During::PlannedPhase(phase) => self.hold_run(phase).await,
+            During::EmergencyPhase(phase) => self.hold_emergency(phase).await,
+            During::TwoAtOnce => Ok(Some(vec![self.ask_twice(SECOND).await?])),
+            During::TwoRequests => {
+                let first = self.ask(SECOND).await?;
+                let is_live = |group: &Group| first.run(group).is_some();
+                if self.reaches("a run", is_live).await.is_none() {
+                    return Ok(None);
+                }
+                let before = self.group.events(REJECTED).await?;
+                // The opposite of what is being done.
+                self.second = Some((self.ask(FIRST).await?, before));
+                Ok(Some(vec![first]))
+            }
+            During::Emergency => {
+                let before = self.kill_primary().await?;
+                let begun = |group: &Group| emergency_phase(group, before) > Some(EmergencyPhase::Detected);
+                Ok(self.reaches("an emergency", begun).await.map(|_| Vec::new()))
+            }
+        }
+    }
+
+    /// Waits until the group is so. Nothing is broken yet, so that it has no excuse for not coming there.
+    async fn reaches(&mut self, what: &str, is_so: impl FnMut(&Group) -> bool) -> Option<Group> {
+        match self.group.object.wait_until(what, PATIENCE, is_so).await {
+            Ok(group) => Some(group),
+            Err(error) => {
+                self.failures.push(format!("before anything was broken: {error}"));
+                None
+            }
+        }
+    }
+
+    /// Kills the primary's server, and gives the latest emergency before that.
+    async fn kill_primary(&mut self) -> anyhow::Result<Option<RunId>> {
+        self.known = self.group.emergency().await?;
+        self.observer.add(format!("killed: mysqld of {FIRST}"));
+        docker(["kill", &self.group.project.container(&format!("mysql-{FIRST}"))?])?;
+        Ok(self.known)
+    }
+
+    /// Asks for a planned failover, and holds it in this phase.
+    async fn hold_run(&mut self, phase: Phase) -> anyhow::Result<Option<Vec<Asked>>> {
+        let stepper = Stepper::stop(self.group.project)?;
+        let asked = self.ask(SECOND).await?;
+        let phase_of = |group: &Group| asked.run(group).map(|run| run.phase);
+        if phase == Phase::RollingBack {
+            let is_fenced = |group: &Group| phase_of(group) >= Some(Phase::Draining);
+            if self.steps(&stepper, is_fenced).await?.is_none() {
+                return Ok(None);
+            }
+            // The gate refuses a source without its fence. `read_only` stays, so that no client writes.
+            let mut root = self.group.root(FIRST).await?;
+            root.query_drop("SET GLOBAL super_read_only = OFF").await?;
+        }
+        let group = self.steps(&stepper, |group| phase_of(group) >= Some(phase)).await?;
+        let Some(run) = group.as_ref().and_then(|group| asked.run(group)) else {
+            return Ok(None);
+        };
+        if phase != Phase::RollingBack && matches!(run.phase, Phase::RollingBack | Phase::Failed) {
+            self.failures.push(without_fault(run));
+            return Ok(None);
+        }
+        if run.phase != phase {
+            bail!("the planned failover was held in {}, after {phase}", run.phase);
+        }
+        self.held = Some(stepper);
+        Ok(Some(vec![asked]))
+    }
+
+    /// Causes an emergency, and holds it in this phase.
+    async fn hold_emergency(&mut self, phase: EmergencyPhase) -> anyhow::Result<Option<Vec<Asked>>> {
+        let stepper = Stepper::stop(self.group.project)?;
+        let before = self.kill_primary().await?;
+        let group = self
+            .steps(&stepper, |group| emergency_phase(group, before) >= Some(phase))
+            .await?;
+        let Some(found) = group.and_then(|group| emergency_phase(&group, before)) else {
+            return Ok(None);
+        };
+        if found != phase {
+            bail!("the emergency was held in {found}, after {phase}");
+        }
+        self.held = Some(stepper);
+        Ok(Some(Vec::new()))
+    }
+
+    /// As [`Self::reaches`], with a status writer that works in slices.
+    async fn steps(&mut self, stepper: &Stepper, is_so: impl Fn(&Group) -> bool) -> anyhow::Result<Option<Group>> {
+        let group = stepper.until(&self.group.object, PATIENCE, is_so).await?;
+        if group.is_none() {
+            let during = self.scenario.during;
+            self.failures.push(format!(
+                "before anything was broken: no run reaches {during} within {PATIENCE:?}"
+            ));
+        }
+        Ok(group)
+    }
+
+    /// Two administrators ask for the same, neither of whom has seen a run begin.
+    async fn ask_twice(&self, to: &str) -> anyhow::Result<Asked> {
+        self.observer
+            .add(format!("asked twice at once: planned failover to {to}"));
+        let group = self.group;
+        let before = group.object.read().await?.run().map(|run| run.run_id);
+        let annotate = || group.annotate(&format!("{PLANNED_FAILOVER}={to}"));
+        std::thread::scope(|scope| {
+            let other = scope.spawn(annotate);
+            let one = annotate();
+            let other = other.join().unwrap_or_else(|_| bail!("a request panicked"));
+            one.and(other)
+        })?;
+        Ok(Asked { before })
+    }
+
+    async fn ask(&self, to: &str) -> anyhow::Result<Asked> {
+        self.observer.add(format!("asked: planned failover to {to}"));
+        self.group.ask(to).await
+    }
+
+    /// An error when the run had succeeded before anything was broken. One that had failed by then has no excuse; one that has failed since may
+    /// have done so for the fault, and is judged by its end.
+    pub(super) async fn check_moment(&mut self, asked: &[Asked]) -> anyhow::Result<()> {
+        // An API server that is broken itself cannot say it.
+        let Ok(Ok(group)) = tokio::time::timeout(MOMENT, self.group.object.read()).await else {
+            return Ok(());
+        };
+        let runs = || asked.iter().filter_map(|asked| asked.run(&group));
+        let broken = self.windows.first().map(|window| window.from).unwrap_or_default();
+        let had_failed = runs().find(|run| {
+            let result = run.result.as_ref();
+            run.phase == Phase::Failed && result.is_some_and(|result| result.completion_time.inner() < broken)
+        });
+        if let Some(run) = had_failed {
+            self.failures.push(without_fault(run));
+        }
+        let over = runs().find(|run| run.phase == Phase::Succeeded);
+        over.map_or(Ok(()), |run| {
+            bail!("the planned failover was over before: {}", told(run))
+        })
+    }
+}
+
+/// The phase of an emergency after that one.
+fn emergency_phase(group: &Group, before: Option<RunId>) -> Option<EmergencyPhase> {
+    let run = group.status.emergency.as_ref()?;
+    (Some(run.run_id) != before).then_some(run.phase)
+}
+
+fn without_fault(run: &PlannedFailover) -> String {
+    format!(
+        "a planned failover went wrong before anything was broken: {}: {}",
+        told(run),
+        run.message
+    )
+}

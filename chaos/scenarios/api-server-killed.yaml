@@ -1,0 +1,19 @@
+# The API server ends in the middle of what it records, and is started again at once.
+apiVersion: chaos-mesh.org/v1alpha1
+kind: PodChaos
+metadata:
+  name: api-server
+  annotations:
+    chaos.bloodraven.shipstream.io/breaks: the API server
+    chaos.bloodraven.shipstream.io/overlap: 0s
+    chaos.bloodraven.shipstream.io/gone: "0"
+    chaos.bloodraven.shipstream.io/stolen: "0"
+    chaos.bloodraven.shipstream.io/without-a-writer: 30s
+    chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 5s
+    chaos.bloodraven.shipstream.io/during: promoting, emergency-promoting, rest
+    chaos.bloodraven.shipstream.io/shapes: as-written, stopped, frozen
+    chaos.bloodraven.shipstream.io/matrix: planned-failover, emergency
+spec:
+  action: pod-kill
+  mode: all
+  selector: { namespaces: [kube-system], labelSelectors: { component: kube-apiserver } }
