@@ -12,9 +12,12 @@ pub const PLANNED_FAILOVER: &str = "bloodraven.shipstream.io/planned-failover";
 /// Asks for a dry run: a planned-failover request with a name of its own, `<site>:id=<name>` and the overrides of one
 /// (X-DRY-01). It is answered in `status.plannedFailoverDryRun`, and the program that asked removes it.
 pub const DRY_RUN: &str = "bloodraven.shipstream.io/planned-failover-dry-run";
-/// Withdraws a planned failover that waits in admission: `<runID>`. To remove the request's own annotation withdraws one that is deferred, and no
-/// other. It goes with the end of the run.
+/// Withdraws a planned failover that waits in admission: `<runID>`. While the request's own annotation still stands, removing that does the same.
+/// It goes with the end of the run.
 pub const CANCEL: &str = "bloodraven.shipstream.io/cancel-planned-failover";
+/// Written by the status writer when it removes a request that has overwritten that of a waiting run: `<runID>` of the run, which goes on
+/// waiting without its annotation. It goes with the end of the run.
+pub const OVERWRITTEN: &str = "bloodraven.shipstream.io/planned-failover-overwritten";
 /// With `true` an emergency replaces the lost primary of a group whose write lease is switched off, though nothing proves that the old one has
 /// stopped: two sites may take writes at once. It is there to show what the lease is for.
 pub const EMERGENCY_WITHOUT_LEASE: &str = "bloodraven.shipstream.io/emergency-without-lease";

@@ -14,7 +14,7 @@ use super::request::{self, validate};
 use super::settlement::{Settlement, settlement};
 use super::{acceptance, ending};
 use crate::step::{AdmissionFact, Input, Step, Verdict, Write};
-use crate::{deadlines, history, waits};
+use crate::{claim, deadlines, history, waits};
 
 /// Only a validated run asks for the claim.
 pub(super) fn commands(_: &Group, run: &PlannedFailover) -> Vec<Command> {
@@ -55,10 +55,29 @@ pub(super) fn admitting(group: &Group, run: &PlannedFailover, told: Option<Admis
     }
 }
 
-/// Whether an administrator has withdrawn this very run.
+/// Whether an administrator has withdrawn this very run: by its name, or by removing the annotation that it keeps until its validation.
 fn is_withdrawn(group: &Group, run: &PlannedFailover) -> bool {
-    let named = group.annotation(annotation::CANCEL).map(str::trim);
-    named == Some(run.run_id.to_string().as_str())
+    let names_it = |key| group.annotation(key).map(str::trim) == Some(run.run_id.to_string().as_str());
+    let is_removed = keeps_request(run) && group.annotation(annotation::PLANNED_FAILOVER).is_none();
+    names_it(annotation::CANCEL) || is_removed && !names_it(annotation::OVERWRITTEN)
+}
+
+/// Whether the run waits for its validation, until which its annotation stays (PF-REQ-10).
+fn keeps_request(run: &PlannedFailover) -> bool {
+    run.phase == Phase::Admitting && run.admission.validation_time.is_none()
+}
+
+/// The status writer removes another request that has overwritten a waiting run's own (PF-REQ-06). That is no withdrawal, and the same write
+/// says so.
+pub(super) fn note_overwritten(group: &Group, mut verdict: Verdict) -> Verdict {
+    if let Some(run) = claim::live_run(group).filter(|run| keeps_request(run))
+        && let Verdict::Write(step) = &mut verdict
+        && let Write::Annotations(changes) = &mut step.write
+        && changes.get(annotation::PLANNED_FAILOVER) == Some(&None)
+    {
+        changes.insert(annotation::OVERWRITTEN.to_owned(), Some(run.run_id.to_string()));
+    }
+    verdict
 }
 
 /// One look at a waiting run: its deadline, its validation, its annotation (PF-ADM-03, PF-ADM-04).

@@ -46,7 +46,8 @@ pub use stage::{PromotionStage, promotion_stage};
 pub fn step(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, Illegal> {
     let now = now.whole_seconds();
     if let Input::Requested { run_id, value } = &input {
-        return Ok(request::requested(group, *run_id, value, now));
+        let verdict = request::requested(group, *run_id, value, now);
+        return Ok(admitting::note_overwritten(group, verdict));
     }
     if let Input::RemoveRequest { value } = &input {
         return Ok(request::remove(group, value));
@@ -186,6 +187,7 @@ pub fn needs_attention(group: &Group) -> bool {
             annotation::TERMINAL,
             annotation::ENDED,
             annotation::CANCEL,
+            annotation::OVERWRITTEN,
         ]
         .iter()
         .any(|key| group.annotation(key).is_some())
@@ -211,16 +213,10 @@ pub fn commands(group: &Group) -> Vec<Command> {
     }
 }
 
-/// A group without a run, as one that was restored from a manifest, may name a run that is to be cancelled: there is none.
+/// A group without a run, as one that was restored from a manifest, may name a waiting run: there is none.
 fn never_begun(group: &Group) -> Verdict {
-    if group.annotation(annotation::CANCEL).is_none() {
-        return Verdict::nothing();
-    }
-    Verdict::Write(Step {
-        write: Write::Annotations([(annotation::CANCEL.to_owned(), None)].into()),
-        effects: Vec::new(),
-        then: None,
-    })
+    let keys = [annotation::CANCEL, annotation::OVERWRITTEN].into_iter();
+    without(keys.filter(|key| group.annotation(key).is_some()).collect())
 }
 
 /// The annotations of an ended run go, whichever run left them behind: the latest one has ended, and every one before it had when
@@ -245,11 +241,21 @@ fn tidy(group: &Group) -> Verdict {
     if marker.is_some() && !held {
         gone.push(annotation::TERMINAL);
     }
-    for key in [annotation::ENDED, annotation::STATUS_FENCE, annotation::CANCEL] {
+    for key in [
+        annotation::ENDED,
+        annotation::STATUS_FENCE,
+        annotation::CANCEL,
+        annotation::OVERWRITTEN,
+    ] {
         if group.annotation(key).is_some() {
             gone.push(key);
         }
     }
+    without(gone)
+}
+
+/// Removes these annotations, if any.
+fn without(gone: Vec<&str>) -> Verdict {
     if gone.is_empty() {
         return Verdict::nothing();
     }

@@ -1,7 +1,7 @@
 //! What an annotation becomes: a run, a refusal, or nothing.
 
 use bloodraven_failover::Input;
-use bloodraven_types::annotation::{CANCEL, PLANNED_FAILOVER};
+use bloodraven_types::annotation::{CANCEL, OVERWRITTEN, PLANNED_FAILOVER};
 use bloodraven_types::words::{OnCooldown, OnSyncTimeout};
 use bloodraven_types::{
     ConfigDuration, EventReason, Fact, GroupSpec, Outcome, Phase, Reason, Revision, SiteState, WaitReason,
@@ -310,6 +310,33 @@ fn a_waiting_run_is_cancelled_by_its_name() {
     world.set(CANCEL, &run_id);
     world.tick();
     assert_eq!(world.phase(), Phase::Fencing);
+}
+
+/// A run that waits for its validation ends when an administrator removes its annotation, and goes on when the status writer has removed another
+/// request in its place. spec: PF-REQ-06, PF-REQ-10
+#[test]
+fn a_run_that_keeps_its_annotation_is_cancelled_by_its_removal() {
+    let waiting = || {
+        let mut world = World::orders();
+        world.group.status.active_site = None;
+        world.annotate(PDX);
+        assert!(world.request_stands());
+        world
+    };
+    let mut world = waiting();
+    world.remove_request();
+    world.tick();
+    world.assert_ended(Outcome::NotStarted, Reason::Canceled);
+    for other in [FRA, "pdx:nonsense"] {
+        let mut world = waiting();
+        world.annotate(other);
+        world.tick();
+        assert!(!world.request_stands(), "{other}");
+        assert_eq!(world.phase(), Phase::Admitting, "{other}");
+        world.tick_after(121);
+        world.tick();
+        assert_eq!(world.group.annotation(OVERWRITTEN), None);
+    }
 }
 
 /// A malformed value that a deferred run finds when it resumes ends it, and goes with it. spec: PF-REQ-07, PF-REQ-10
