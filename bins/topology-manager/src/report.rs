@@ -17,6 +17,7 @@ const FENCES: &str = "bloodraven_site_fences_total";
 const DIVERGENT: &str = "bloodraven_divergent_transactions";
 const NEEDS_RECLONE: &str = "bloodraven_site_needs_reclone";
 const RECLONING: &str = "bloodraven_site_recloning";
+const SIDECAR_UNREADY: &str = "bloodraven_site_sidecar_unready";
 const HELD: &str = "bloodraven_automation_held";
 const IN_FLIGHT: &str = "bloodraven_run_in_flight";
 const RECLONES: &str = "bloodraven_reclone_operations_total";
@@ -50,6 +51,10 @@ pub(crate) fn describe() {
     metrics::describe_gauge!(
         NEEDS_RECLONE,
         "1 for a site that can follow the primary only once its data is replaced by a copy."
+    );
+    metrics::describe_gauge!(
+        SIDECAR_UNREADY,
+        "1 for a candidate whose sidecar does not answer the topology manager, or has a problem."
     );
     metrics::describe_gauge!(RECLONING, "1 for a site whose data is being replaced by a copy.");
     metrics::describe_gauge!(
@@ -99,6 +104,9 @@ pub(crate) fn report(group: &GroupKey, report: Report<'_>) {
         }
         Report::Recloning(site, is_live) => {
             metrics::gauge!(RECLONING, &labels(group, &[("site", &site)])).set(f64::from(u8::from(is_live)));
+        }
+        Report::SidecarUnready(site, is_so) => {
+            metrics::gauge!(SIDECAR_UNREADY, &labels(group, &[("site", &site)])).set(f64::from(u8::from(is_so)));
         }
         Report::Held(held) => metrics::gauge!(HELD, &labels(group, &[])).set(f64::from(u8::from(held))),
         Report::InFlight(kind, is_live) => {

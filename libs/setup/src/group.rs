@@ -145,6 +145,9 @@ fn site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding> {
         let finding = Finding::error(format!("spec.durability is not in force: {problem}"));
         found.push(finding.at(&site).mended_by(mend));
     }
+    if let Some(problem) = &status.sidecar_problem {
+        found.push(Finding::error(problem).at(&site).mended_by(sidecar_mend(name)));
+    }
     if let Some(end) = status.sidecar_certificate_end {
         let mend = format!(
             "kubectl bloodraven prepare {name}, where that has made it; how others are renewed is in {}",
@@ -154,6 +157,13 @@ fn site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding> {
         found.extend(finding.map(|finding| finding.at(&site).mended_by(mend)));
     }
     found
+}
+
+fn sidecar_mend(group: &str) -> String {
+    format!(
+        "see that the sidecar runs (kubectl get pods); kubectl bloodraven prepare {group} makes its account, guard and certificate; more in {}",
+        Section::SidecarNotReady.link()
+    )
 }
 
 /// Whether a certificate has ended, or is about to.
@@ -281,6 +291,15 @@ fn of_dry_run(finding: &preflight::Finding, group: &Group, objects: &Objects) ->
             format!("kubectl bloodraven reclone {name} {site} --cold")
         }
         Check::NotVisible => format!("kubectl bloodraven prepare {name}"),
+        // What keeps a claim from one site is its sidecar or its guard. The status may have told of that already.
+        Check::Claim
+            if finding
+                .site
+                .as_ref()
+                .is_some_and(|site| !has_sidecar_problem(group, site)) =>
+        {
+            sidecar_mend(name)
+        }
         Check::Request
         | Check::Claim
         | Check::TargetLagging
@@ -302,6 +321,11 @@ fn of_dry_run(finding: &preflight::Finding, group: &Group, objects: &Objects) ->
         Some(site) => told.at(site),
         None => told,
     })
+}
+
+fn has_sidecar_problem(group: &Group, site: &SiteName) -> bool {
+    let mut sites = group.status.sites.iter();
+    sites.any(|status| status.name == site.as_str() && status.sidecar_problem.is_some())
 }
 
 /// Servers whose clocks differ by more than a few seconds: their logs cannot be laid side by side, and one of them is wrong. `clocks` are

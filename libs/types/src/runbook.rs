@@ -23,6 +23,8 @@ pub enum Section {
     SiteNeedsReclone,
     /// A site holds transactions that the primary does not have.
     SiteHasParted,
+    /// A sidecar is down, or lacks something.
+    SidecarNotReady,
     /// A certificate of the sidecars ends.
     CertificateEnds,
     /// No replica of a program acts.
@@ -31,7 +33,7 @@ pub enum Section {
 
 impl Section {
     /// All of them.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::GroupWithoutWriter,
         Self::GroupWithTwoWriters,
         Self::FailoverNeedsHuman,
@@ -41,6 +43,7 @@ impl Section {
         Self::ReplicaStopped,
         Self::SiteNeedsReclone,
         Self::SiteHasParted,
+        Self::SidecarNotReady,
         Self::CertificateEnds,
         Self::WithoutLeader,
     ];
@@ -57,6 +60,7 @@ impl Section {
             Self::ReplicaStopped => "k8s/runbook.md#mysqlreplicastopped",
             Self::SiteNeedsReclone => "k8s/runbook.md#mysqlsiteneedsreclone",
             Self::SiteHasParted => "k8s/runbook.md#mysqlsitehasparted",
+            Self::SidecarNotReady => "k8s/runbook.md#mysqlsidecarnotready",
             Self::CertificateEnds => "k8s/runbook.md#bloodravencertificateends",
             Self::WithoutLeader => "k8s/runbook.md#bloodravenwithoutleader",
         }
@@ -73,9 +77,11 @@ impl Section {
             | EventReason::PlannedFailoverPromotionConfirmationFailed
             | EventReason::PlannedFailoverManualRecoveryRequired => Some(Self::FailoverNeedsHuman),
             EventReason::PlannedFailoverHoldPersisted => Some(Self::AutomationHeld),
+            EventReason::PlannedFailoverStatusStalled => Some(Self::FailoverStuck),
             EventReason::FailoverExecuted => Some(Self::FailedOver),
             EventReason::DataLossDetected => Some(Self::SiteHasParted),
             EventReason::RecloneNeeded => Some(Self::SiteNeedsReclone),
+            EventReason::SidecarNotReady => Some(Self::SidecarNotReady),
             EventReason::SidecarCertificateEnds => Some(Self::CertificateEnds),
             EventReason::PlannedFailoverStalledManagerAbsent => Some(Self::WithoutLeader),
             EventReason::PlannedFailoverStarted
@@ -89,7 +95,6 @@ impl Section {
             | EventReason::PlannedFailoverRejected
             | EventReason::PlannedFailoverRollbackStarted
             | EventReason::PlannedFailoverDNSUpdateFailed
-            | EventReason::PlannedFailoverStatusStalled
             | EventReason::PlannedFailoverLegacyRunRefused
             | EventReason::PlannedFailoverHoldAcknowledgmentIgnored
             | EventReason::PlannedFailoverHoldAcknowledged

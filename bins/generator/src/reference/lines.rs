@@ -18,6 +18,7 @@ pub(crate) const LABELS: &[(&str, &[&str])] = &[
     ),
     ("bloodraven_run_in_flight", &["namespace", "group", "kind"]),
     ("bloodraven_site_fences_total", &["namespace", "group", "site", "cause"]),
+    ("bloodraven_site_sidecar_unready", &["namespace", "group", "site"]),
     ("bloodraven_site_needs_reclone", &["namespace", "group", "site"]),
     ("bloodraven_site_recloning", &["namespace", "group", "site"]),
     (

@@ -121,7 +121,7 @@ fn site_row(group: &Group, site: &SiteSpec, columns: Columns, now: Timestamp) ->
             or_nothing(status.divergent_transaction_count),
             or_nothing(status.server_uuid),
             or_nothing(status.gtid_executed.as_ref().map(|set| set.replace(['\n', ' '], ""))),
-            or_nothing(status.message.as_ref()),
+            or_nothing(status.message.as_ref().or(status.sidecar_problem.as_ref())),
         ]);
     }
     cells

@@ -47,6 +47,7 @@ pub(crate) fn explain(group: &Group, event: Option<&str>, now: Timestamp) -> Str
         None => text.push_str("No planned failover was asked for yet.\n"),
     }
     text.push_str(&recovery(group, now));
+    text.push_str(&of_sites(group, &text));
     if let Some(event) = event {
         text.push_str(&format!("\nThe last refusal (an Event): {event}\n"));
     }
@@ -55,6 +56,18 @@ pub(crate) fn explain(group: &Group, event: Option<&str>, now: Timestamp) -> Str
     text.push('\n');
     let has_writer = without_writer.is_empty();
     text.push_str(&runbook(group, Seen { has_writer, is_kept }, now));
+    text
+}
+
+/// What the controllers say of sites, beside what is in the text already.
+fn of_sites(group: &Group, told: &str) -> String {
+    let mut text = String::new();
+    for site in &group.status.sites {
+        let said = [&site.message, &site.sidecar_problem, &site.semi_sync_problem];
+        for said in said.into_iter().flatten().filter(|said| !told.contains(*said)) {
+            text.push_str(&format!("\nSite {}: {said}\n", site.name));
+        }
+    }
     text
 }
 

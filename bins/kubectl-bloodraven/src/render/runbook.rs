@@ -79,6 +79,10 @@ fn sections(group: &Group, seen: Seen, now: Timestamp) -> Vec<&'static str> {
             sites.iter().any(|site| site.state == SiteState::Unreachable),
             SITE_UNREACHABLE,
         ),
+        (
+            sites.iter().any(|site| site.sidecar_problem.is_some()),
+            Section::SidecarNotReady.link(),
+        ),
         (sites.iter().any(lags), REPLICA_LAGS),
         (sites.iter().any(ends), Section::CertificateEnds.link()),
     ]
@@ -119,6 +123,7 @@ mod tests {
         assert_eq!(headings(sound(Fixture::idle()), ALL_IS_WELL), [""; 0]);
         for (field, value, section) in [
             ("state", json!("unreachable"), "mysqlsiteunreachable"),
+            ("sidecarProblem", json!("no answer"), "mysqlsidecarnotready"),
             ("secondsBehindSource", json!(301), "mysqlreplicalags"),
             (
                 "sidecarCertificateEnd",

@@ -111,12 +111,12 @@ groups:
           runbook_url: k8s/runbook.md#mysqlsitehasparted
       - alert: MysqlSidecarNotReady
         expr: |-
-          bloodraven_sidecar_problems > 0
+          (bloodraven_site_sidecar_unready == 1) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1)
         for: 2m
         labels:
           severity: warning
         annotations:
-          summary: 'The site of sidecar {{ $labels.instance }} cannot be made primary'
+          summary: 'The sidecar of {{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} is down or not ready'
           runbook_url: k8s/runbook.md#mysqlsidecarnotready
       - alert: MysqlWriteLeaseWithoutNews
         expr: |-

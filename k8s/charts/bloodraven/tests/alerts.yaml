@@ -229,7 +229,7 @@ tests:
         values: 600x20
       - series: bloodraven_divergent_transactions{job="b", instance="1", namespace="shop", group="orders", site="iad"}
         values: 7x20
-      - series: bloodraven_sidecar_problems{job="s", instance="9"}
+      - series: bloodraven_site_sidecar_unready{job="b", instance="1", namespace="shop", group="orders", site="pdx"}
         values: 1x20
       - series: bloodraven_sidecar_lease_news_age_seconds{job="s", instance="9"}
         values: 60x20
@@ -266,9 +266,9 @@ tests:
       - eval_time: 10m
         alertname: MysqlSidecarNotReady
         exp_alerts:
-          - exp_labels: {severity: warning, job: s, instance: "9"}
+          - exp_labels: {severity: warning, job: b, instance: "1", namespace: shop, group: orders, site: pdx}
             exp_annotations:
-              summary: The site of sidecar 9 cannot be made primary
+              summary: The sidecar of pdx of shop/orders is down or not ready
               runbook_url: k8s/runbook.md#mysqlsidecarnotready
       - eval_time: 10m
         alertname: MysqlWriteLeaseWithoutNews

@@ -16,12 +16,12 @@ use futures::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::certificates;
 use super::converge::{self, Converged};
 use super::loss_detector::{LossDetector, RunIds};
 use super::observations::Observations;
 use super::repairer::Repairer;
 use super::report::{GaugeReset, Report, Reporter};
+use super::sidecars;
 use super::sights::Sights;
 use super::site::{News, Site, What};
 use super::steps::Generation;
@@ -98,9 +98,14 @@ pub fn tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P: Prese
     let reclones = upkeep.clone().reclones(watch(), cancel.clone()).boxed();
     tasks.push((format!("reclones {key}"), reclones));
     tasks.push((format!("events {key}"), upkeep.events(watch(), cancel.clone()).boxed()));
-    let (sidecars, ends) = (context.sidecars.clone(), sender.downgrade());
-    let certificates = certificates::follow(ctx.clone(), sidecars, watch(), ends, cancel.clone());
-    tasks.push((format!("certificates {key}"), certificates.boxed()));
+    let asked = sidecars::follow(
+        ctx.clone(),
+        context.sidecars.clone(),
+        watch(),
+        sender.downgrade(),
+        cancel.clone(),
+    );
+    tasks.push((format!("sidecars {key}"), asked.boxed()));
     let repairer = Repairer {
         ctx: ctx.clone(),
         sidecars: context.sidecars.clone(),
@@ -136,6 +141,8 @@ struct Topology<D: Database, S: GroupStore, C: Clock, B> {
     semi_sync: BTreeMap<SiteName, String>,
     /// What keeps the guard of a site that takes writes from its work.
     unguarded: BTreeMap<SiteName, String>,
+    /// What keeps sidecars from doing their part.
+    sidecars: BTreeMap<SiteName, Option<String>>,
     /// When the certificates of the sites' sidecars end.
     certificates: BTreeMap<SiteName, Timestamp>,
     /// When a site was last seen to take writes; at first, when looking began.
@@ -175,6 +182,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             converged: BTreeMap::new(),
             semi_sync: BTreeMap::new(),
             unguarded: BTreeMap::new(),
+            sidecars: BTreeMap::new(),
             certificates: BTreeMap::new(),
             updates,
         }
@@ -255,6 +263,9 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             What::Guard(None) => {
                 self.unguarded.remove(&news.site);
             }
+            What::Sidecar(problem) => {
+                self.sidecars.insert(news.site, problem);
+            }
             What::Certificate(end) => {
                 self.certificates.insert(news.site, end);
             }
@@ -334,6 +345,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             let name = site.name.as_str();
             let divergent = site.divergent_transaction_count.unwrap_or_default();
             (self.report)(&group.key, Report::Divergent(name, divergent));
+            (self.report)(&group.key, Report::SidecarUnready(name, site.sidecar_problem.is_some()));
             let needs_reclone = site.recovery_state == Some(RecoveryState::NeedsReclone);
             (self.report)(&group.key, Report::NeedsReclone(name, needs_reclone));
             (self.report)(&group.key, Report::Recloning(name, recloned == Some(name)));
@@ -354,6 +366,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                 if status.state == SiteState::Writable && status.message.is_none() {
                     status.message = self.unguarded.get(&site.name).cloned();
                 }
+                status.sidecar_problem = self.sidecars.get(&site.name).cloned().flatten();
                 status.sidecar_certificate_end = self.certificates.get(&site.name).copied();
                 status.serves_reads = !detector.shuts_out() && topology::serves_reads(&group.spec, &status);
                 Some(status)

@@ -1,7 +1,6 @@
 //! The topology manager: answers for claims, ends the lease of a lost primary, keeps followers at the primary, and repairs.
 
 mod ackers;
-mod certificates;
 mod commands;
 pub mod converge;
 pub mod dry_run;
@@ -16,6 +15,7 @@ pub mod repair;
 mod repairer;
 pub mod report;
 pub mod semi_sync;
+mod sidecars;
 pub mod sights;
 mod site;
 pub mod steps;

@@ -43,6 +43,8 @@ pub enum Report<'a> {
     NeedsReclone(&'a str, bool),
     /// Whether the data of a site is being replaced.
     Recloning(&'a str, bool),
+    /// Whether the sidecar of a candidate does not answer, or has a problem.
+    SidecarUnready(&'a str, bool),
     /// Whether an automation hold stands.
     Held(bool),
     /// Whether a run of this kind, `planned` or `emergency`, is under way. One that is deferred waits for its turn, and is not.
@@ -78,6 +80,7 @@ impl Drop for GaugeReset {
             tell(Report::Divergent(name, 0));
             tell(Report::NeedsReclone(name, false));
             tell(Report::Recloning(name, false));
+            tell(Report::SidecarUnready(name, false));
         }
     }
 }

@@ -45,6 +45,8 @@ pub(crate) enum What {
     SemiSync(Option<String>),
     /// What keeps the primary's guard from its work; nothing when it watches.
     Guard(Option<String>),
+    /// What keeps its sidecar from doing its part; nothing when it does.
+    Sidecar(Option<String>),
     /// When the first of its sidecar's certificates ends.
     Certificate(Timestamp),
 }

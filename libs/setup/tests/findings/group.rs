@@ -259,6 +259,20 @@ fn each_finding_names_its_command() {
     commands::asked_for(&found);
 }
 
+/// A sidecar that cannot do its part is one error, whether the status tells of it, the dry run, or both.
+#[test]
+fn a_sidecar_that_is_down_is_an_error() {
+    for (in_status, in_answer) in [(true, false), (false, true), (true, true)] {
+        let group =
+            group(|stored| stored["status"]["sites"][1]["sidecarProblem"] = json!(in_status.then_some("no answer")));
+        let finding = preflight::Finding::blocks(Check::Claim, "no answer").at(&SiteName::new("pdx"));
+        let mut objects = sound();
+        objects.answer = in_answer.then(|| dry_run(finding));
+        let found = judge_group(&group, &objects, now());
+        assert_eq!((found.len(), worst(&found)), (1, Some(Severity::Error)), "{found:#?}");
+    }
+}
+
 /// What passes by itself, like a write that is long under way, is no finding about the group.
 #[test]
 fn what_passes_by_itself_is_left_out() {

@@ -133,6 +133,9 @@ pub struct SiteStatus {
     /// What keeps `spec.durability: SemiSync` from being in force at the site, and what to do about it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub semi_sync_problem: Option<String>,
+    /// Why the sidecar of a candidate cannot do its part: it does not answer, or says what it lacks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sidecar_problem: Option<String>,
     /// When the first of the certificates ends by which the site's sidecar and the controllers know each other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sidecar_certificate_end: Option<Timestamp>,

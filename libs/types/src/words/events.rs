@@ -109,6 +109,8 @@ vocabulary!(
         EventsDisabled,
         /// The certificate by which a site's sidecar proves who it is ends within 14 days; once it has ended no emergency can promote a site.
         SidecarCertificateEnds,
+        /// The sidecar of a candidate does not answer, or says what it lacks; its site cannot be promoted meanwhile.
+        SidecarNotReady,
     }
 );
 
@@ -165,7 +167,8 @@ impl EventReason {
             | Self::RecloneNeeded
             | Self::RecloneFailed
             | Self::EventsDisabled
-            | Self::SidecarCertificateEnds => true,
+            | Self::SidecarCertificateEnds
+            | Self::SidecarNotReady => true,
         }
     }
 }
