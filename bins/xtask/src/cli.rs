@@ -156,7 +156,7 @@ pub struct ClusterTest {
     /// Leaves that cluster up afterwards.
     #[arg(long, conflicts_with = "kubeconfig")]
     pub keep: bool,
-    /// Uses the cluster of this kubeconfig file instead, in the namespace `bloodraven-test`, which is deleted at the end.
+    /// Uses the cluster of this kubeconfig file instead, in the namespace `bloodraven-test`, which must not exist and is deleted at the end.
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
     /// The image of Bloodraven, in this machine's docker; with `--kubeconfig`, as that cluster's nodes pull it.

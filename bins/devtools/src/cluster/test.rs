@@ -9,6 +9,7 @@ use super::images::{self, Images};
 use super::writer::Writer;
 
 const CONTROLLERS: &str = "bloodraven";
+const DEFINITION: &str = "mysqlfailovergroups.shipstream.io";
 const GROUP: &str = "orders";
 /// How long a group may take from nothing until every site follows the primary, and after a restart.
 const READY: Duration = Duration::from_secs(300);
@@ -27,7 +28,25 @@ const ALWAYS_THERE: [&str; 3] = [
 
 /// Plays it, and says how long each step took.
 pub(super) fn run(client: &Client, images: &Images) -> anyhow::Result<()> {
-    let steps = Steps { client, images };
+    let exists = |kind, name| {
+        anyhow::Ok(
+            !client
+                .kubectl(&["get", kind, name, "--ignore-not-found", "-o=name"])?
+                .is_empty(),
+        )
+    };
+    let namespace = &client.namespace;
+    if exists("namespace", namespace)? {
+        bail!(
+            "the namespace {namespace} exists, and the test would delete it with all its volumes; \
+             if an earlier test has left it: kubectl delete namespace {namespace}"
+        );
+    }
+    let steps = Steps {
+        client,
+        images,
+        had_definition: exists("crd", DEFINITION)?,
+    };
     let started = Instant::now();
     let step = |what: &str, outcome: anyhow::Result<String>| {
         let detail = outcome?;
@@ -52,6 +71,8 @@ pub(super) fn run(client: &Client, images: &Images) -> anyhow::Result<()> {
 struct Steps<'a> {
     client: &'a Client,
     images: &'a Images,
+    /// Whether the cluster knew groups before the test.
+    had_definition: bool,
 }
 
 impl Steps<'_> {
@@ -189,8 +210,14 @@ impl Steps<'_> {
         }
         self.client.kubectl(&["delete", KEPT, "--all"])?;
         self.client.kubectl(&["delete", "namespace", &self.client.namespace])?;
-        self.client
-            .kubectl(&["delete", "crd", "mysqlfailovergroups.shipstream.io"])?;
+        // Kubernetes deletes the groups of every namespace with their definition.
+        let others = self
+            .client
+            .kubectl(&["get", DEFINITION, "--all-namespaces", "-o=name"])?;
+        if self.had_definition || !others.is_empty() {
+            return Ok(", but for the definition of groups, which is not the test's alone".to_owned());
+        }
+        self.client.kubectl(&["delete", "crd", DEFINITION])?;
         Ok(String::new())
     }
 
