@@ -127,3 +127,35 @@ fn sum(folder: &Path, name: &str) -> anyhow::Result<String> {
     let sum = said.split_whitespace().next().context("sha256sum says nothing")?;
     Ok(sum.to_owned())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, File, Permissions};
+    use std::os::unix::fs::PermissionsExt;
+    use std::time::{Duration, SystemTime};
+
+    use super::{Layer, sum};
+    use crate::images::tree::open_to_all;
+
+    /// The same files make the same layer, whenever, in whichever order and under whichever umask they were made.
+    #[test]
+    fn a_layer_depends_on_its_content_alone() {
+        let packed = |names: [&str; 3], second: u64, mode: u32| {
+            let folder = tempfile::tempdir().unwrap();
+            let root = folder.path().join("root");
+            fs::create_dir(&root).unwrap();
+            fs::set_permissions(&root, Permissions::from_mode(mode)).unwrap();
+            for name in names {
+                let file = File::create(root.join(name)).unwrap();
+                file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(second))
+                    .unwrap();
+            }
+            open_to_all(&root).unwrap();
+            Layer::of_root(root).pack(&folder.path().join("0.tar"), 1).unwrap();
+            sum(folder.path(), "0.tar").unwrap()
+        };
+        let first = packed(["a", "b", "c"], 100, 0o755);
+        assert_eq!(first, packed(["c", "a", "b"], 200, 0o700));
+        assert_ne!(first, packed(["a", "b", "d"], 100, 0o755));
+    }
+}

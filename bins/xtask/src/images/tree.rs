@@ -52,9 +52,19 @@ pub(super) fn fill(workspace: &Workspace, programs: &Path, profile: ImageProfile
         &root.join("usr/share/bloodraven/sbom.cdx.json"),
         &sbom::of(&workspace.metadata()?)?,
     )?;
+    open_to_all(root)?;
     for name in SHARED {
         shared_folder(&root.join(name))?;
     }
+    Ok(())
+}
+
+/// Gives everything the mode that it has under the usual umask. Under another one the digest would differ, or the image's user find no program.
+pub(super) fn open_to_all(root: &Path) -> anyhow::Result<()> {
+    run(
+        "images",
+        Command::new("chmod").args(["--recursive", "u=rwX,go=rX,a-s"]).arg(root),
+    )?;
     Ok(())
 }
 

@@ -86,12 +86,21 @@ fn begin(workspace: &Workspace, needed: &Needed<'_>, screen: &Arc<Screen>) -> mp
             command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "0");
         }
         if needed.build.is_static() {
-            command.env("RUSTFLAGS", "-C target-feature=+crt-static");
+            link_statically(&mut command);
         }
         let own = Arc::clone(screen);
         spawn(&tell, move || build::run(command, &own));
     }
     ended
+}
+
+/// Has programs built that need no library of this machine, and do not name the folder in which it keeps the sources of dependencies.
+fn link_statically(cargo: &mut std::process::Command) {
+    let mut flags = vec!["-Ctarget-feature=+crt-static".to_owned()];
+    let home = std::env::var_os("CARGO_HOME");
+    flags.extend(home.map(|home| format!("--remap-path-prefix={}=cargo", home.display())));
+    // In this form a path may have spaces.
+    cargo.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
 }
 
 fn spawn(tell: &Sender<anyhow::Result<()>>, work: impl FnOnce() -> anyhow::Result<()> + Send + 'static) {
