@@ -134,7 +134,16 @@ impl Maker<'_> {
             user(&credentials.nats_system),
             user(&credentials.nats)
         );
-        self.folder("nats")?.write("accounts.conf", &text)
+        let folder = self.folder("nats")?;
+        folder.write("accounts.conf", &text)?;
+        // Without a login any client could join as a server, and publish past the accounts.
+        let Account { user: name, password } = &credentials.nats_system;
+        let routes = [1, 2, 3].map(|number| format!("\"nats-route://{name}:{password}@nats-{number}:6222\""));
+        let login = user(&credentials.nats_system);
+        folder.write(
+            "routes.conf",
+            &format!("authorization {login}\nroutes: [ {} ]\n", routes.join(", ")),
+        )
     }
 
     fn controllers(&self) -> anyhow::Result<()> {
