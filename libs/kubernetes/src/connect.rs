@@ -40,7 +40,9 @@ pub enum ConnectError {
     #[error("the context cannot be used")]
     Context(#[from] KubeconfigError),
     /// No file was named and none of the usual places has a configuration.
-    #[error("no cluster is configured; name a kubeconfig file or run in a pod with a service account")]
+    #[error(
+        "no cluster is configured; name a kubeconfig file by --kubeconfig or KUBECONFIG, or run in a pod with a service account"
+    )]
     Infer(#[from] InferConfigError),
     /// The configuration is readable and makes no client.
     #[error("the client for {server} cannot be made")]

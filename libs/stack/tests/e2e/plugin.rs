@@ -1,19 +1,16 @@
 //! The kubectl plugin on a real group: it asks, follows its own run to the end, and tells it afterwards.
 
-use std::process::Output;
+use std::process::Stdio;
 
-use bloodraven_stack::{Stack, StackOptions};
-use bloodraven_types::Outcome;
+use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_types::annotation::PLANNED_FAILOVER;
+use bloodraven_types::{Outcome, Phase, Reason};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use crate::support::{TestResult, end};
+use crate::support::{RUN, TestResult, end, end_of, in_phase, plugin, request_is_removed};
 use crate::topology::{observed, pools};
-
-async fn plugin(stack: &Stack, arguments: &[&str]) -> TestResult<(Option<i32>, String)> {
-    let mut command = stack.kubectl_command()?;
-    let Output { status, stdout, stderr } = command.arg("bloodraven").args(arguments).output().await?;
-    let said = [stdout, stderr].concat();
-    Ok((status.code(), String::from_utf8_lossy(&said).into_owned()))
-}
 
 /// `promote --wait` prints each phase of its own run as it comes and ends with the outcome's exit code; `status` and
 /// `runs` tell the run afterwards; a request that is refused ends with its reason. The same run shows what a pool of connections and the
@@ -70,6 +67,65 @@ async fn a_run_is_asked_for_followed_and_told() -> TestResult {
     let (code, said) = plugin(&stack, &["promote", "orders", "iad", "--expect", "ord", "--wait"]).await?;
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("NotStarted:UnexpectedActiveSite"), "{said}");
+    stack.down().await?;
+    Ok(())
+}
+
+/// Ctrl-C leaves a waiting run alone and says so; `cancel` ends it, and so does the removal of an annotation that still stands. Without a
+/// kubeconfig the plugin names both ways to give one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_run_is_left_alone_or_withdrawn() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("withdrawn")).await?;
+    let withdrawn = Some((Outcome::NotStarted, Some(Reason::Canceled)));
+    // No claim is granted without it.
+    stack.stop(Program::Fencer).await?;
+    let asked = stack.about_to_ask().await?;
+    let mut command = stack.kubectl_command()?;
+    command.args(["bloodraven", "promote", "orders", "pdx", "--wait"]);
+    let mut waiting = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let mut lines = BufReader::new(waiting.stdout.take().ok_or("no output")?).lines();
+    while !tokio::time::timeout(RUN, lines.next_line())
+        .await??
+        .ok_or("it has ended")?
+        .contains("Admitting")
+    {}
+    kill(
+        Pid::from_raw(waiting.id().ok_or("it has ended")?.try_into()?),
+        Signal::SIGINT,
+    )?;
+    let output = waiting.wait_with_output().await?;
+    assert_eq!(output.status.code(), Some(6), "{output:?}");
+    assert!(String::from_utf8(output.stderr)?.contains("goes on: kubectl bloodraven status orders"));
+    let (code, said) = plugin(&stack, &["cancel", "orders"]).await?;
+    assert_eq!(code, Some(0), "{said}");
+    assert_eq!(end(&end_of(&stack, &asked, RUN).await?), withdrawn);
+    request_is_removed(&stack).await?;
+
+    let (code, said) = plugin(
+        &stack,
+        &["claim", "orders", "--kind", "update", "--owner", "test", "--ttl", "10m"],
+    )
+    .await?;
+    assert_eq!(code, Some(0), "{said}");
+    let asked = stack.annotate("pdx").await?;
+    in_phase(&stack, &asked, Phase::Admitting).await?;
+    stack
+        .kubectl([
+            "annotate",
+            "mysqlfailovergroup",
+            "orders",
+            &format!("{PLANNED_FAILOVER}-"),
+        ])
+        .await?;
+    assert_eq!(end(&end_of(&stack, &asked, RUN).await?), withdrawn);
+
+    let mut command = stack.kubectl_command()?;
+    command
+        .env("KUBECONFIG", stack.dir().join("none"))
+        .env_remove("KUBERNETES_SERVICE_HOST");
+    let said = String::from_utf8(command.args(["bloodraven", "status"]).output().await?.stderr)?;
+    assert!(said.contains("--kubeconfig or KUBECONFIG"), "{said}");
+    stack.start(Program::Fencer).await?;
     stack.down().await?;
     Ok(())
 }

@@ -1,23 +1,16 @@
 //! New servers become a group by `kubectl bloodraven prepare`, and `doctor` agrees.
 
-use std::process::Output;
 use std::time::Duration;
 
 use bloodraven_stack::lab::Account;
 use bloodraven_stack::{Program, Stack, StackOptions};
 use bloodraven_types::Outcome;
+use mysql_async::prelude::Queryable as _;
 
-use crate::support::{TestResult, as_root, ask, end, eventually};
+use crate::support::{TestResult, as_root, ask, catch_up, end, event, eventually, mysqld, plugin};
 
 /// How long the programs may take until everything that `doctor` looks at is in place.
 const SETTLED: Duration = Duration::from_secs(60);
-
-async fn plugin(stack: &Stack, arguments: &[&str]) -> TestResult<(Option<i32>, String)> {
-    let mut command = stack.kubectl_command()?;
-    let Output { status, stdout, stderr } = command.arg("bloodraven").args(arguments).output().await?;
-    let said = [stdout, stderr].concat();
-    Ok((status.code(), String::from_utf8_lossy(&said).into_owned()))
-}
 
 async fn secret(stack: &Stack, name: &str, user: &str, account: &Account) -> TestResult {
     let entries = [
@@ -32,7 +25,7 @@ async fn secret(stack: &Stack, name: &str, user: &str, account: &Account) -> Tes
 
 /// Three servers with the official image's configuration, of which one follows another by positions, become a group: `prepare` brings
 /// what it can before the sidecars run and the rest afterwards, then has nothing more to do, `doctor` finds neither error nor warning, and
-/// the role moves. The sidecars' certificates are made once. No password and no key is shown.
+/// the role moves, by request and in an emergency. The sidecars' certificates are made once. No password and no key is shown. spec: X-SET-01
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_of_the_official_image_become_a_group() -> TestResult {
     let mut options = StackOptions::for_test("prepare").with_sidecars();
@@ -127,7 +120,46 @@ async fn servers_of_the_official_image_become_a_group() -> TestResult {
         "{run:#?}"
     );
     is_sound(&stack, &doctor).await?;
+    a_dead_sidecar_is_told(&stack, &doctor).await?;
+    an_emergency_promotes(&stack).await?;
     stack.down().await?;
+    Ok(())
+}
+
+/// An Event, `explain` and `doctor` without a login tell of a follower's sidecar that is down, until it is back.
+async fn a_dead_sidecar_is_told(stack: &Stack, doctor: &[&str]) -> TestResult {
+    const DOWN: &str = "the sidecar of \"iad\" does not answer";
+    stack.kill_sidecar("iad").await?;
+    eventually("an explanation", SETTLED, async || {
+        let (_, said) = plugin(stack, &["explain", "orders"]).await?;
+        Ok((said.contains(DOWN) && said.contains("#mysqlsidecarnotready")).then_some(()))
+    })
+    .await?;
+    event(stack, "SidecarNotReady", DOWN).await?;
+    let metrics = stack.admin(Program::TopologyManager, "/metrics").await?;
+    let is_unready = |line: &str| line.starts_with("bloodraven_site_sidecar_unready") && line.ends_with(" 1");
+    assert_eq!(metrics.lines().filter(|line| is_unready(line)).count(), 1, "{metrics}");
+    let (code, said) = plugin(stack, &["doctor", "orders"]).await?;
+    assert!(code == Some(2) && said.contains(DOWN), "{said}");
+    stack.start_sidecar("iad")?;
+    is_sound(stack, doctor).await
+}
+
+/// The accounts and the guard that `prepare` has made are enough to replace a primary that is killed.
+async fn an_emergency_promotes(stack: &Stack) -> TestResult {
+    as_root(stack, "pdx", &["INSERT INTO app.t VALUES (2)"]).await?;
+    catch_up(stack, "iad", "pdx").await?;
+    stack.lab().kill(&mysqld("pdx")).await?;
+    stack.wait_for_emergency(None, SETTLED).await?;
+    as_root(stack, "iad", &["INSERT INTO app.t VALUES (3)"]).await?;
+    catch_up(stack, "ord", "iad").await?;
+    let rows: Vec<u32> = stack
+        .lab()
+        .mysql("ord")
+        .await?
+        .query("SELECT id FROM app.t ORDER BY id")
+        .await?;
+    assert_eq!(rows, [1, 2, 3]);
     Ok(())
 }
 

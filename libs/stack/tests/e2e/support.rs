@@ -119,6 +119,18 @@ pub(crate) async fn eventually<T>(
     }
 }
 
+/// Runs `kubectl bloodraven`, and gives its exit code and all that it has said.
+pub(crate) async fn plugin(stack: &Stack, arguments: &[&str]) -> TestResult<(Option<i32>, String)> {
+    let output = stack
+        .kubectl_command()?
+        .arg("bloodraven")
+        .args(arguments)
+        .output()
+        .await?;
+    let said = [output.stdout, output.stderr].concat();
+    Ok((output.status.code(), String::from_utf8_lossy(&said).into_owned()))
+}
+
 /// Runs statements as `root` and ends the session, so that no drain has to wait for it.
 pub(crate) async fn as_root(stack: &Stack, site: &str, statements: &[&str]) -> TestResult {
     let mut root = stack.lab().mysql(site).await?;
