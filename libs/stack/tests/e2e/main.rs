@@ -15,6 +15,7 @@ mod planned;
 mod plugin;
 mod prepare;
 mod replicas;
+mod sizes;
 mod support;
 mod tls;
 mod topology;
