@@ -1,6 +1,6 @@
 //! Hearing facts and changes, and handing each to its group's task: one group's things one at a time, groups in parallel.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use bloodraven_bus::{Delivery, Inbox, InboxOptions};
@@ -18,6 +18,9 @@ use crate::group::{GroupTask, Mail};
 
 /// The loop is alive while it goes round at least this often or waits.
 const HEARTBEAT: Duration = Duration::from_secs(60);
+/// How many groups can have a task before the watch has shown them. Facts may be ahead of the watch; but each task takes memory and asks the
+/// API server, also about a group that does not exist.
+const MOST_UNSEEN: usize = 16;
 
 /// Begins to keep records.
 pub(crate) async fn spawn(context: &Context<BusOnlyConfig>, clients: &Clients) -> Result<(), BoxError> {
@@ -36,6 +39,7 @@ pub(crate) async fn spawn(context: &Context<BusOnlyConfig>, clients: &Clients) -
         context: GroupTask::of(context, clients),
         mailboxes: Mailboxes::default(),
         pending: HashMap::new(),
+        unseen: HashSet::new(),
     };
     context.tasks.spawn_loop("facts", async move {
         loop {
@@ -51,6 +55,7 @@ pub(crate) async fn spawn(context: &Context<BusOnlyConfig>, clients: &Clients) -
                 Some(Turn::Told(delivery)) => groups.told(delivery),
                 Some(Turn::Seen(GroupEvent::Listed)) => ready.ready(),
                 Some(Turn::Seen(GroupEvent::Applied(group))) => {
+                    groups.unseen.remove(&group.key);
                     groups.post(group.key.clone(), Mail::Changed(group.into()));
                 }
                 Some(Turn::Seen(GroupEvent::Deleted { key, .. })) => groups.post(key, Mail::Deleted),
@@ -78,6 +83,8 @@ struct Groups {
     mailboxes: Mailboxes<GroupKey, Box<Mail>>,
     /// What the record writer of each group's task may have a use for before its turn.
     pending: HashMap<GroupKey, PendingFacts>,
+    /// The groups whose task a fact has started, and that the watch has not shown since.
+    unseen: HashSet<GroupKey>,
 }
 
 fn note(pending: &PendingFacts, mail: &Mail, now: Duration) {
@@ -93,9 +100,24 @@ impl Groups {
             delivery.done();
             return;
         };
+        if !self.admits(&message.about.group) {
+            // The task of a real group gives its commands again when it starts, and requests and losses are told until they are answered.
+            tracing::debug!(group = %message.about.group, "dropped a fact about one of too many unknown groups");
+            delivery.done();
+            return;
+        }
         let (about, fact) = (message.about.clone(), Box::new(fact.clone()));
         let receipt = Acknowledgement(delivery);
         self.post(about.group.clone(), Mail::Fact { about, fact, receipt });
+    }
+
+    /// Whether a fact about this group has a task, or may start one.
+    fn admits(&mut self, key: &GroupKey) -> bool {
+        if self.mailboxes.is_served(key) {
+            return true;
+        }
+        self.unseen.retain(|key| self.mailboxes.is_served(key));
+        self.unseen.len() < MOST_UNSEEN && self.unseen.insert(key.clone())
     }
 
     fn post(&mut self, key: GroupKey, mail: Mail) {
@@ -114,6 +136,7 @@ impl Groups {
         if matches!(*mail, Mail::Deleted | Mail::Unreadable(_)) && !self.pending.contains_key(&key) {
             return;
         }
+        self.pending.retain(|key, _| self.mailboxes.is_served(key));
         let pending = PendingFacts::default();
         note(&pending, &mail, now);
         let mails = self.mailboxes.open(key.clone(), mail);

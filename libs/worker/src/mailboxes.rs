@@ -59,13 +59,19 @@ impl<K: Eq + Hash, M> Mailboxes<K, M> {
         }
     }
 
-    /// Makes the mailbox of a task that is about to begin, with its first message in it.
+    /// Makes the mailbox of a task that is about to begin, with its first message in it. Those of tasks that have ended go.
     pub fn open(&mut self, key: K, first: M) -> mpsc::Receiver<M> {
+        self.0.retain(|_, mailbox| !mailbox.is_closed());
         let (mailbox, messages) = mpsc::channel(MAILBOX);
         if mailbox.try_send(first).is_ok() {
             self.0.insert(key, mailbox);
         }
         messages
+    }
+
+    /// Whether a task serves `key`.
+    pub fn is_served(&self, key: &K) -> bool {
+        self.0.get(key).is_some_and(|mailbox| !mailbox.is_closed())
     }
 
     /// Lets each task end once it has served what waits.

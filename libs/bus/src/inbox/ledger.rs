@@ -17,6 +17,10 @@ const MOST_HANDLED: usize = 8192;
 /// How many messages of one group can be without an outcome at once: more than a run has under way. What is beyond that is told again by
 /// the program that waits for an answer to it.
 pub(super) const MOST_OF_A_GROUP: usize = 64;
+/// Up to this many bytes a message is small: only the number of such messages is bounded, so that large ones never take their room.
+pub(super) const SMALL: usize = 8 << 10;
+/// How many bytes of larger messages can be without an outcome at once. What is beyond that is told again too.
+const MOST_BYTES: usize = 16 << 20;
 /// How long a message can be put off in all. By then the status writer has asked again for whatever the record still needs.
 const GIVE_UP: Duration = Duration::from_secs(60);
 
@@ -27,7 +31,7 @@ pub(super) enum Verdict {
     Deliver,
     /// It is being handled, or was put off.
     Held,
-    /// It has been handled, or its group has no room: only acknowledge the stream's copy.
+    /// It has been handled, or there is no room for it: only acknowledge the stream's copy.
     Over,
 }
 
@@ -35,6 +39,8 @@ pub(super) enum Verdict {
 #[derive(Debug)]
 struct Held {
     message: Arc<Message>,
+    /// What it takes of [`MOST_BYTES`].
+    bytes: usize,
     /// Where to acknowledge the stream's copies that have come.
     replies: Vec<Subject>,
     /// Which one it is in the order of arrival.
@@ -51,6 +57,8 @@ pub(super) struct Ledger {
     of_group: HashMap<GroupKey, usize>,
     /// What is put off, by the time at which it is to come again.
     put_off: BTreeSet<(Instant, MessageId)>,
+    /// How much of [`MOST_BYTES`] is taken.
+    bytes: usize,
     arrivals: u64,
     handled: HashSet<MessageId>,
     handled_in_order: VecDeque<MessageId>,
@@ -67,8 +75,14 @@ impl Ledger {
         self.held.values().flat_map(|held| &held.replies).cloned().collect()
     }
 
-    /// A copy came, from the stream when there is a `reply`.
-    pub(super) fn copy(&mut self, message: &Arc<Message>, reply: Option<Subject>, now: Instant) -> Verdict {
+    /// A copy of `size` bytes came, from the stream when there is a `reply`.
+    pub(super) fn copy(
+        &mut self,
+        message: &Arc<Message>,
+        size: usize,
+        reply: Option<Subject>,
+        now: Instant,
+    ) -> Verdict {
         let id = message.id();
         if self.handled.contains(&id) {
             return Verdict::Over;
@@ -78,14 +92,20 @@ impl Ledger {
             known.replies.extend(reply);
             return Verdict::Held;
         }
+        let bytes = if size > SMALL { size } else { 0 };
+        if self.bytes + bytes > MOST_BYTES {
+            return Verdict::Over;
+        }
         let of_group = self.of_group.entry(message.about.group.clone()).or_default();
         if *of_group >= MOST_OF_A_GROUP {
             return Verdict::Over;
         }
         *of_group += 1;
+        self.bytes += bytes;
         self.arrivals += 1;
         let held = Held {
             message: Arc::clone(message),
+            bytes,
             replies: reply.into_iter().collect(),
             number: self.arrivals,
             since: now,
@@ -100,6 +120,7 @@ impl Ledger {
         let Some(held) = self.held.remove(id) else {
             return Vec::new();
         };
+        self.bytes -= held.bytes;
         let group = &held.message.about.group;
         if let Some(of_group) = self.of_group.get_mut(group) {
             *of_group = of_group.saturating_sub(1);
@@ -166,6 +187,7 @@ impl Ledger {
     pub(super) fn give_all_back(&mut self) -> Vec<Subject> {
         self.put_off.clear();
         self.of_group.clear();
+        self.bytes = 0;
         self.held.drain().flat_map(|(_, held)| held.replies).collect()
     }
 }
@@ -201,13 +223,13 @@ mod tests {
     fn the_first_copy_wins() {
         let (mut ledger, now) = (Ledger::default(), Instant::now());
         let (first, second) = (message("orders", 1), message("orders", 2));
-        assert_eq!(ledger.copy(&first, None, now), Verdict::Deliver);
-        assert_eq!(ledger.copy(&first, None, now), Verdict::Held);
-        assert_eq!(ledger.copy(&first, reply("ack"), now), Verdict::Held);
-        assert_eq!(ledger.copy(&first, reply("other ack"), now), Verdict::Held);
+        assert_eq!(ledger.copy(&first, 500, None, now), Verdict::Deliver);
+        assert_eq!(ledger.copy(&first, 500, None, now), Verdict::Held);
+        assert_eq!(ledger.copy(&first, 500, reply("ack"), now), Verdict::Held);
+        assert_eq!(ledger.copy(&first, 500, reply("other ack"), now), Verdict::Held);
         assert_eq!(ledger.done(&first.id()), ["ack", "other ack"].map(Subject::from));
-        assert_eq!(ledger.copy(&first, reply("again"), now), Verdict::Over);
-        assert_eq!(ledger.copy(&second, None, now), Verdict::Deliver);
+        assert_eq!(ledger.copy(&first, 500, reply("again"), now), Verdict::Over);
+        assert_eq!(ledger.copy(&second, 500, None, now), Verdict::Deliver);
     }
 
     /// A message that was put off comes back when its time is over, whatever copies of it come before, and is given up in the end.
@@ -215,12 +237,12 @@ mod tests {
     fn what_is_put_off_comes_back() {
         let (mut ledger, mut now) = (Ledger::default(), Instant::now());
         let (delay, message) = (Duration::from_secs(2), message("orders", 1));
-        assert_eq!(ledger.copy(&message, None, now), Verdict::Deliver);
+        assert_eq!(ledger.copy(&message, 500, None, now), Verdict::Deliver);
         let mut times = 0;
         while ledger.held() > 0 {
             let answers = ledger.later(&message.id(), delay, now);
             assert_eq!(
-                ledger.copy(&message, None, now),
+                ledger.copy(&message, 500, None, now),
                 if answers.is_empty() {
                     Verdict::Held
                 } else {
@@ -228,7 +250,7 @@ mod tests {
                 }
             );
             if times == 0 {
-                assert_eq!(ledger.copy(&message, reply("ack"), now), Verdict::Held);
+                assert_eq!(ledger.copy(&message, 500, reply("ack"), now), Verdict::Held);
             }
             assert!(ledger.due(now).is_none());
             now += delay;
@@ -247,7 +269,7 @@ mod tests {
         let mut answered = 0;
         for attempt in 0..1000 {
             let message = message("broken", attempt);
-            assert_eq!(ledger.copy(&message, reply("ack"), now), Verdict::Deliver);
+            assert_eq!(ledger.copy(&message, 500, reply("ack"), now), Verdict::Deliver);
             answered += ledger.later(&message.id(), Duration::from_secs(1), now).len();
         }
         assert_eq!((ledger.held(), answered), (1, 999));
@@ -255,12 +277,12 @@ mod tests {
         let flood: Vec<_> = (1000..2000).map(|attempt| message("flooded", attempt)).collect();
         let taken = flood
             .iter()
-            .filter(|message| ledger.copy(message, None, now) == Verdict::Deliver)
+            .filter(|message| ledger.copy(message, 500, None, now) == Verdict::Deliver)
             .count();
         assert_eq!(taken, MOST_OF_A_GROUP);
-        assert_eq!(ledger.copy(&message("orders", 2000), None, now), Verdict::Deliver);
+        assert_eq!(ledger.copy(&message("orders", 2000), 500, None, now), Verdict::Deliver);
         ledger.done(&flood[0].id());
-        assert_eq!(ledger.copy(&flood[999], None, now), Verdict::Deliver);
+        assert_eq!(ledger.copy(&flood[999], 500, None, now), Verdict::Deliver);
     }
 
     /// The memory of handled messages has an end.
@@ -269,11 +291,23 @@ mod tests {
         let (mut ledger, now) = (Ledger::default(), Instant::now());
         for attempt in 0..=u64::try_from(MOST_HANDLED).unwrap() {
             let message = message("orders", attempt);
-            ledger.copy(&message, None, now);
+            ledger.copy(&message, 500, None, now);
             ledger.done(&message.id());
         }
         assert_eq!(ledger.handled.len(), MOST_HANDLED);
-        assert_eq!(ledger.copy(&message("orders", 0), None, now), Verdict::Deliver);
-        assert_eq!(ledger.copy(&message("orders", 1), None, now), Verdict::Over);
+        assert_eq!(ledger.copy(&message("orders", 0), 500, None, now), Verdict::Deliver);
+        assert_eq!(ledger.copy(&message("orders", 1), 500, None, now), Verdict::Over);
+    }
+
+    /// Large messages are held up to a number of bytes, which is free again when they are handled. Small ones find room beside them.
+    #[test]
+    fn large_messages_take_no_room_of_small_ones() {
+        let (mut ledger, now) = (Ledger::default(), Instant::now());
+        let [first, second, small] = [1, 2, 3].map(|attempt| message("orders", attempt));
+        assert_eq!(ledger.copy(&first, MOST_BYTES, None, now), Verdict::Deliver);
+        assert_eq!(ledger.copy(&second, SMALL + 1, None, now), Verdict::Over);
+        assert_eq!(ledger.copy(&small, SMALL, None, now), Verdict::Deliver);
+        ledger.done(&first.id());
+        assert_eq!(ledger.copy(&second, MOST_BYTES, None, now), Verdict::Deliver);
     }
 }

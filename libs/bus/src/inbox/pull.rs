@@ -19,8 +19,8 @@ use crate::stream::STREAM;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long a request may go without an answer. The server answers at once, whether it has messages or not.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(1500);
-/// How many messages one request asks for.
-const BATCH: u32 = 64;
+/// How many messages one request asks for. They come at once, and each may have 1 MiB.
+const BATCH: u32 = 32;
 /// How many requests may stay without an answer before stream and consumer are looked after.
 const MOST_SILENT: u32 = 2;
 /// The pause after a request that was refused for a passing reason, like a change of the leader.

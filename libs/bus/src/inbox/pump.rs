@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::consumer::{PROGRESS, ensure_consumer};
-use super::ledger::{Ledger, Verdict};
+use super::ledger::{Ledger, SMALL, Verdict};
 use super::pull::{Pull, PullOutcome};
 use super::{Delivery, InboxOptions, MOST_IN_FLIGHT};
 use crate::connection::Connection;
@@ -31,6 +31,9 @@ const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 /// How long a closing inbox may take to give back what it has.
 const CLOSING: Duration = Duration::from_secs(1);
+/// How many bytes of large messages are read from their subjects in a second. The client queues what is not read yet without a bound on its
+/// size, so the rest is dropped unread; the stream brings it at the inbox's own pace.
+const BYTES_A_SECOND: usize = 16 << 20;
 
 /// What a handler says about a message.
 #[derive(Debug)]
@@ -46,6 +49,7 @@ pub(crate) enum Control {
 /// A message from the stream.
 struct StreamCopy {
     message: Arc<Message>,
+    size: usize,
     redelivered: bool,
     reply: Subject,
 }
@@ -64,6 +68,8 @@ pub(super) struct Pump {
     records: RecordFeed,
     stop: CancellationToken,
     ledger: Ledger,
+    /// When the present second of [`BYTES_A_SECOND`] began, and how many bytes have come in it.
+    heard: (Instant, usize),
     pull: Pull,
     progress: Interval,
     ensuring: Option<Task<Result<()>>>,
@@ -94,6 +100,7 @@ impl Pump {
         let mut pump = Self {
             pull: Pull::new(inbox),
             ledger: Ledger::default(),
+            heard: (Instant::now(), 0),
             progress,
             ensuring: None,
             ensure_pause: FIRST_PAUSE,
@@ -180,6 +187,10 @@ impl Pump {
 
     /// A message on its subject.
     fn hear_subject(&mut self, message: &async_nats::Message) {
+        let size = message.payload.len();
+        if size > SMALL && self.is_too_much(size) {
+            return;
+        }
         let first_copy = !is_repetition(message.headers.as_ref());
         let message = match decode(Some(&message.subject), &message.payload) {
             Ok(message) => message,
@@ -195,9 +206,19 @@ impl Pump {
         let message = Arc::new(message);
         // Without room for it the stream brings it once there is some.
         let has_room = self.ledger.held() < MOST_IN_FLIGHT;
-        if has_room && self.ledger.copy(&message, None, Instant::now()) == Verdict::Deliver {
+        if has_room && self.ledger.copy(&message, size, None, Instant::now()) == Verdict::Deliver {
             self.deliver(message, false, first_copy);
         }
+    }
+
+    /// Counts a large message, and says whether this second has brought more than is read.
+    fn is_too_much(&mut self, size: usize) -> bool {
+        let (since, bytes) = &mut self.heard;
+        if since.elapsed() >= Duration::from_secs(1) {
+            (*since, *bytes) = (Instant::now(), 0);
+        }
+        *bytes += size;
+        *bytes > BYTES_A_SECOND
     }
 
     fn wants(&self, message: &Message) -> bool {
@@ -241,6 +262,7 @@ impl Pump {
                 let redelivered = info.delivered > 1;
                 Some(StreamCopy {
                     message: Arc::new(message),
+                    size: stored.message.payload.len(),
                     redelivered,
                     reply,
                 })
@@ -256,7 +278,7 @@ impl Pump {
     async fn handle(&mut self, copy: StreamCopy) {
         match self
             .ledger
-            .copy(&copy.message, Some(copy.reply.clone()), Instant::now())
+            .copy(&copy.message, copy.size, Some(copy.reply.clone()), Instant::now())
         {
             Verdict::Deliver => self.deliver(copy.message, copy.redelivered, false),
             Verdict::Held => {}

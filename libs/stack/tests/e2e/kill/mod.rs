@@ -66,7 +66,7 @@ const ONLY: &str = "BLOODRAVEN_KILL_ONLY";
 /// tells of it; it starts again at once, or three seconds later. Each run ends as asked, is one run, leaves one writable site and nothing behind; over all of them no
 /// acknowledged write is lost or taken twice, and no two servers acknowledge at once. A restarted fencer takes the fence
 /// that it finds for the run's own, and a restarted promoter finds its target open.
-/// spec: PF-DUR-12, PF-FEN-01, PF-FEN-04, PF-PRO-06, PF-CLM-06, PF-RBK-01
+/// spec: PF-DUR-12, PF-FEN-01, PF-FEN-04, PF-PRO-06, PF-CLM-06, PF-RBK-01. report: B53
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_binary_changes_no_outcome() -> Result<(), Failure> {
     play(cells()?).await
