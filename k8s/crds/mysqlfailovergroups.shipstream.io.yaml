@@ -1800,6 +1800,9 @@ spec:
                         controllers know each other.
                       format: date-time
                       type: string
+                    sidecarProblem:
+                      description: "Why the sidecar of a candidate cannot do its part: it does not answer, or says what it lacks."
+                      type: string
                     sourceConvergenceReason:
                       description: Why a follower is in its convergence state.
                       enum:
