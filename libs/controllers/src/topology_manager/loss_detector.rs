@@ -13,6 +13,7 @@ use bloodraven_failover::{emergency, history};
 use bloodraven_ports::{Bus, Clock, Database, GroupStore};
 use bloodraven_types::GroupKey;
 use bloodraven_types::emergency::{LeaseSight, PrimaryBack, PrimaryLost};
+use bloodraven_types::group::FailoverRecord;
 use bloodraven_types::words::EmergencyPhase;
 use bloodraven_types::{
     EmergencyFailover, Epoch, EventReason, Fact, Group, Revision, RunId, RunRef, SiteName, SiteState,
@@ -41,6 +42,8 @@ pub struct LossDetector<D: Database, S: GroupStore, C: Clock, B> {
     bus: B,
     ids: RunIds,
     last: LastPrimary,
+    /// The latest failover on record, and when it appeared there; no time for the one that was there at the start.
+    failover: (Option<FailoverRecord>, Option<Duration>),
     lease: LeaseWatch,
     told_at: Option<Duration>,
     /// Under which id the loss is told.
@@ -93,6 +96,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             bus,
             ids,
             last: remembered(group),
+            failover: (group.status.last_failover.clone(), None),
             lease: LeaseWatch::default(),
             told_at: None,
             reported: None,
@@ -109,6 +113,10 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
     /// After a look: judges, and tells a loss, or that there is none any more. Says what was seen.
     pub async fn look(&mut self, group: &Group, detectors: &BTreeMap<SiteName, SiteDetector>) -> PrimarySight {
         let now = self.ctx.clock.monotonic();
+        if self.failover.0 != group.status.last_failover {
+            self.failover = (group.status.last_failover.clone(), Some(now));
+            self.unheard_since = None;
+        }
         let healthy = primary(&group.spec, detectors, &self.last, LeaseSight::Unknown, now);
         let (sight, lease) = match healthy {
             PrimarySight::Present(_) => {
@@ -168,7 +176,8 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
     }
 
     async fn lost(&mut self, group: &Group, lost: PrimaryLost, now: Duration) {
-        if !emergency::is_news(group, &lost) || self.told_at.is_some_and(|at| now.saturating_sub(at) < AGAIN) {
+        let is_news = emergency::is_news(group, &lost) && !self.was_replaced(group, &lost, now);
+        if !is_news || self.told_at.is_some_and(|at| now.saturating_sub(at) < AGAIN) {
             return;
         }
         self.told_at = Some(now);
@@ -187,6 +196,16 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             epoch: group.epoch(),
         };
         self.tell(&about, Fact::PrimaryLost(lost)).await;
+    }
+
+    /// Whether the lost site has just been replaced. A whole promotion fits between two looks at its target, which seems read-only until the
+    /// next one: another emergency would overwrite the record of the first, and might revoke the new primary's lease.
+    fn was_replaced(&self, group: &Group, lost: &PrimaryLost, now: Duration) -> bool {
+        let (Some(record), Some(since)) = &self.failover else {
+            return false;
+        };
+        lost.source.as_ref() != Some(&record.target)
+            && now.saturating_sub(*since) < without_writer::debounce(&group.spec)
     }
 
     /// The id of the emergency that the loss begins, or has begun and that waits. It stays the same while the loss lasts, so that people see one

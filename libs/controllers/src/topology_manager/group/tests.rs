@@ -6,7 +6,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_sim::server::Server;
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::{Setting, World};
-use bloodraven_types::group::PlannedFailoverHold;
+use bloodraven_types::group::{FailoverRecord, PlannedFailoverHold, SidecarSpec};
 use bloodraven_types::words::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::{Reason, RecloneRequest, RunId};
 use futures::future::ready;
@@ -261,4 +261,39 @@ fn the_end_of_a_certificate_is_in_the_status() {
         (sites[0].sidecar_certificate_end, sites[1].sidecar_certificate_end),
         (Some(end), None)
     );
+}
+
+/// A lost primary that has just been replaced is not told of again while the last look at its successor is older than the promotion. If the
+/// successor stays read-only, it is.
+#[test]
+fn a_replaced_primary_is_not_lost_a_second_time() {
+    let world = Setting::new(1).with_lease(SidecarSpec::default()).build();
+    let mut group = world.group();
+    let (_sender, watched) = watch::channel(Arc::new(group.clone()));
+    let (seen, updates) = (watch::channel(PrimarySight::Undecided).0, watch::channel(None).0);
+    let mut topology = Topology::new(context(&world), (watched, &group), (seen, updates));
+    for site in &group.spec.sites {
+        let look = match site.name.as_str() {
+            SOURCE => Look::Silent("refused".to_owned()),
+            _ => world
+                .run(probe::detect(&topology.ctx, site, Duration::from_secs(1)))
+                .unwrap(),
+        };
+        for _ in 0..group.spec.failure_threshold {
+            topology.looked(&site.name, &look);
+        }
+    }
+    let mut told_after = |group: &Group, seconds| {
+        world.run(world.time.sleep(Duration::from_secs(seconds))).unwrap();
+        world.run(topology.losses.look(group, &topology.detectors)).unwrap();
+        world.journal().facts().len()
+    };
+    assert_eq!(told_after(&group, 30), 1);
+    group.status.last_failover = Some(FailoverRecord {
+        time: world.wall_clock(),
+        target: TARGET.into(),
+        promotion_gtid_executed: None,
+    });
+    assert_eq!(told_after(&group, 2), 1);
+    assert_eq!(told_after(&group, 30), 2);
 }
