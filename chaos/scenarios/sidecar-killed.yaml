@@ -13,7 +13,7 @@ metadata:
     chaos.bloodraven.shipstream.io/during: rest, planned-failover, fencing, promoting
     chaos.bloodraven.shipstream.io/shapes: as-written, stopped, frozen
     chaos.bloodraven.shipstream.io/away: 15s
-    chaos.bloodraven.shipstream.io/matrix: planned-failover, emergency
+    chaos.bloodraven.shipstream.io/matrix: planned-failover
     chaos.bloodraven.shipstream.io/loads: none, backup-lock, long-write
 spec:
   action: container-kill

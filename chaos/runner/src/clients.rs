@@ -8,6 +8,7 @@ use bloodraven_ledger::{
     Acknowledged, History, Ledger, MonotonicTime, Options, Report, Running, Survivor, TableName, WriterNumber, judge,
     load, prepare, read,
 };
+use mysql_async::prelude::Queryable as _;
 
 use crate::playground::{APPLICATION, ComposeGroup, SITES};
 
@@ -16,8 +17,8 @@ pub(crate) const CANDIDATES: [&str; 2] = ["iad", "pdx"];
 /// Clients that come by the primary's Service.
 const BY_SERVICE: usize = 3;
 /// Where they write, which is the ledger's default.
-const DATABASE: &str = "app";
-const TABLE: &str = "ledger";
+pub(crate) const DATABASE: &str = "app";
+pub(crate) const TABLE: &str = "ledger";
 /// From one write of a client to its next.
 const TICK: Duration = Duration::from_millis(100);
 /// Acknowledged writes after which clients count as at work.
@@ -48,6 +49,14 @@ impl Clients {
         prepare(&mut session, &table)
             .await
             .context("making the clients' table")?;
+        // Each verdict reads the whole table at every site, and the rows of earlier scenarios have had theirs.
+        let empty = format!("TRUNCATE TABLE {DATABASE}.{TABLE}");
+        group
+            .root(primary)
+            .await?
+            .query_drop(empty)
+            .await
+            .context("emptying the clients' table")?;
         let records = ["service.sqlite", "address.sqlite"].map(|name| folder.join(name));
         let start = |endpoint: String, writers, record: &Path| {
             let options = Options {

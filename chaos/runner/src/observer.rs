@@ -15,8 +15,10 @@ use tokio::task::JoinHandle;
 use crate::playground::{LeaseTerm, WriteLease};
 use crate::writable::{self, Looks};
 
-/// Pause between two looks.
-const INTERVAL: Duration = Duration::from_millis(200);
+/// Pause between two looks at the lease.
+const INTERVAL: Duration = Duration::from_millis(400);
+/// How long one watch of the group lasts. One that has lost its API server would pause for longer.
+const WATCH: Duration = Duration::from_secs(5);
 
 /// Something that changed.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
@@ -76,14 +78,20 @@ impl Observer {
         let all = Arc::clone(&seen);
         tasks.push(tokio::spawn(async move {
             loop {
-                // While the API server is away nothing is seen, and nothing changes.
-                let (group, term) = tokio::join!(object.read(), lease.read());
-                if let Ok(group) = group {
+                let note = |group: &Group| {
                     let mut seen = locked(&all);
-                    seen.note_emergency(&group, now());
-                    seen.note(describe(&group));
-                }
-                if let Ok(term) = term {
+                    seen.note_emergency(group, now());
+                    seen.note(describe(group));
+                    false
+                };
+                // It ends by its limit. While the API server is away nothing is seen, and nothing changes.
+                let _ = object.wait_until("nothing", WATCH, note).await;
+            }
+        }));
+        let all = Arc::clone(&seen);
+        tasks.push(tokio::spawn(async move {
+            loop {
+                if let Ok(term) = lease.read().await {
                     locked(&all).note_lease(term, now());
                 }
                 tokio::time::sleep(INTERVAL).await;

@@ -172,12 +172,15 @@ async fn whole_again(
     Ok(took)
 }
 
-/// Docker does not restart a server that was killed by hand.
+/// Docker does not restart a server or a sidecar that was killed by hand.
 fn start_servers(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
+    let mut arguments = vec!["start".to_owned()];
     for site in SITES {
-        docker(["start", &group.project.container(&format!("mysql-{site}"))?])?;
+        for part in ["mysql", "sidecar"] {
+            arguments.push(group.project.container(&format!("{part}-{site}"))?);
+        }
     }
-    Ok(())
+    docker(arguments).map(drop)
 }
 
 /// An error when a rule of ours is left in a site's network, or a site does not reach what it needs: the next scenario would be played with

@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 use crate::playground::{Container, Project};
 
 /// How long the status writer works between two reads.
-const SLICE: Duration = Duration::from_millis(1);
+const SLICE: Duration = Duration::from_millis(2);
 /// How long it stands still at the least between two slices, in which the API server commits what was sent.
 const PAUSE: Duration = Duration::from_millis(5);
 /// How long a write that was sent in the last slice is given to arrive, before the record counts as held.

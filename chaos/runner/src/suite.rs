@@ -212,7 +212,11 @@ pub(crate) fn with_group<T>(
     extras: &Extras,
     work: impl AsyncFnOnce(&Project) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    with_project(workspace, extras, async |project| {
+    let extras = Extras {
+        without_health_checks: true,
+        ..extras.clone()
+    };
+    with_project(workspace, &extras, async |project| {
         project.up(&WITHOUT)?;
         let group = ComposeGroup::open(project).await?;
         group.ready().await?;

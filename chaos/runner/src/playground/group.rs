@@ -19,6 +19,7 @@ use bloodraven_types::{Group, GroupKey, PlannedFailover, RunId, SiteState};
 use k8s_openapi::api::core::v1::Event;
 use kube::api::ListParams;
 use kube::{Api, Client};
+use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts, OptsBuilder};
 use secrecy::{ExposeSecret, SecretString};
 use serde_json::{Value, json};
@@ -122,7 +123,9 @@ impl<'a> ComposeGroup<'a> {
     pub fn own_address(&self, site: &str) -> anyhow::Result<SocketAddr> {
         let network = self.project.scoped(site);
         let template = format!("{{{{(index .NetworkSettings.Networks {network:?}).IPAddress}}}}");
-        let said = docker(["inspect", "--format", &template, &self.project.container(site)?])?;
+        let said = self
+            .project
+            .ask_once(&["inspect", "--format", &template, &self.project.container(site)?])?;
         let address = said
             .trim()
             .parse()
@@ -352,7 +355,7 @@ impl<'a> ComposeGroup<'a> {
         let mut first = None;
         loop {
             // The client makes its table when it begins.
-            if let Ok(count) = self.rows(site)
+            if let Ok(count) = self.rows(site).await
                 && count >= *first.get_or_insert(count) + WRITES
             {
                 return Ok(());
@@ -366,16 +369,16 @@ impl<'a> ComposeGroup<'a> {
 
     /// Waits until the followers have applied all that the primary has.
     pub async fn followers_hold_all(&self, primary: &str, followers: &[&str]) -> anyhow::Result<()> {
-        let set = self.query(primary, "SELECT REPLACE(@@GLOBAL.gtid_executed, '\\n', '')")?;
+        let set = self
+            .query(primary, "SELECT REPLACE(@@GLOBAL.gtid_executed, '\\n', '')")
+            .await?;
         let wait = format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{}', 1)", set.trim());
         let began = Instant::now();
         for site in followers {
-            while self.query(site, &wait)?.trim() != "0" {
+            while self.query(site, &wait).await? != "0" {
                 if began.elapsed() > BUDGET {
                     bail!("{site} does not hold all that {primary} holds after {BUDGET:?}");
                 }
-                // Only here can a caller's timeout end this.
-                tokio::task::yield_now().await;
             }
         }
         Ok(())
@@ -400,24 +403,17 @@ impl<'a> ComposeGroup<'a> {
         serde_json::from_str(&text).context("reading the ledger's report")
     }
 
-    fn rows(&self, site: &str) -> anyhow::Result<u64> {
-        let said = self.query(site, "SELECT COUNT(*) FROM app.ledger")?;
-        said.trim().parse().with_context(|| format!("{site} answers {said}"))
+    async fn rows(&self, site: &str) -> anyhow::Result<u64> {
+        let said = self.query(site, "SELECT COUNT(*) FROM app.ledger").await?;
+        said.parse().with_context(|| format!("{site} answers {said}"))
     }
 
-    /// Asks a site's server as root, in its own container.
-    fn query(&self, site: &str, query: &str) -> anyhow::Result<String> {
-        let server = self.project.container(&format!("mysql-{site}"))?;
-        docker([
-            "exec",
-            &server,
-            "mysql",
-            "--user=root",
-            "--skip-column-names",
-            "--batch",
-            "--execute",
-            query,
-        ])
+    /// Asks a site's server as root for one value.
+    async fn query(&self, site: &str, query: &str) -> anyhow::Result<String> {
+        let mut session = self.root(site).await?;
+        let value = session.query_first(query).await?;
+        session.disconnect().await?;
+        value.with_context(|| format!("{site} has no answer to {query}"))
     }
 
     /// Annotates the group, and shows how.

@@ -1,13 +1,16 @@
 //! One compose project: docker compose as it is installed here, with the settings of this project.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, bail};
 use bloodraven_xtask::Workspace;
+use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::hardware::Hardware;
@@ -16,8 +19,6 @@ use super::hardware::Hardware;
 const FILE: &str = "compose/compose.yaml";
 /// The compose file's variable for the image of Bloodraven's programs.
 const IMAGE_VARIABLE: &str = "BLOODRAVEN_IMAGE";
-/// What is said beside it, in the project's folder.
-const HARDWARE_FILE: &str = "hardware.json";
 /// The profiles of the compose file.
 const PROFILES: [&str; 5] = ["valkey", "dragonfly", "observability", "one-site", "judge"];
 /// Label of everything that a project makes.
@@ -36,6 +37,8 @@ pub struct Extras {
     pub next_image: Option<String>,
     /// Whether a disk and wall clocks can be broken.
     pub hardware: bool,
+    /// Whether docker runs no health checks. Nothing acts on them, and they take a tenth of what a group needs.
+    pub without_health_checks: bool,
 }
 
 /// A project.
@@ -53,6 +56,10 @@ pub struct Project {
     next_image: Option<String>,
     /// What can be broken of its containers alone.
     hardware: Option<Hardware>,
+    /// Files that change the compose file, in its folder.
+    overrides: Vec<PathBuf>,
+    /// Answers of docker that hold until containers are made anew. Asking for them each time took more than the group's own work.
+    known: Mutex<BTreeMap<String, String>>,
 }
 
 impl Project {
@@ -66,6 +73,8 @@ impl Project {
             folder: workspace.path("compose"),
             next_image: None,
             hardware: None,
+            overrides: Vec::new(),
+            known: Mutex::default(),
         })
     }
 
@@ -81,11 +90,16 @@ impl Project {
         settings.extend(extras.image.clone().map(|image| (IMAGE_VARIABLE, image)));
         let hardware = extras.hardware.then(|| Hardware::make(&folder)).transpose();
         let hardware = hardware.inspect_err(|_| drop(std::fs::remove_dir_all(&folder)))?;
-        if let Some(hardware) = &hardware {
+        let unchecked = extras
+            .without_health_checks
+            .then(|| without_health_checks(&workspace.path(FILE)))
+            .transpose()?;
+        let mut overrides = Vec::new();
+        for content in hardware.iter().map(Hardware::compose_file).chain(unchecked) {
             // JSON is YAML.
-            let file = folder.join(HARDWARE_FILE);
-            let text = hardware.compose_file().to_string();
-            std::fs::write(&file, text).with_context(|| format!("writing {}", file.display()))?;
+            let file = folder.join(format!("override-{}.json", overrides.len()));
+            std::fs::write(&file, content.to_string()).with_context(|| format!("writing {}", file.display()))?;
+            overrides.push(file);
         }
         Ok(Self {
             tool,
@@ -95,6 +109,8 @@ impl Project {
             folder,
             next_image: extras.next_image.clone(),
             hardware,
+            overrides,
+            known: Mutex::default(),
         })
     }
 
@@ -203,7 +219,7 @@ impl Project {
         let name = self.name.as_deref().unwrap_or("bloodraven");
         let project = format!("label={PROJECT_LABEL}={name}");
         let service_label = format!("label=com.docker.compose.service={service}");
-        let ids = docker([
+        let ids = self.ask_once(&[
             "ps",
             "--all",
             "--quiet",
@@ -222,14 +238,29 @@ impl Project {
 
     /// Where the host finds the files of a volume. Only root may look there.
     pub fn volume(&self, name: &str) -> anyhow::Result<PathBuf> {
-        let said = docker(["volume", "inspect", "--format", "{{.Mountpoint}}", &self.scoped(name)])?;
+        let said = self.ask_once(&["volume", "inspect", "--format", "{{.Mountpoint}}", &self.scoped(name)])?;
         Ok(PathBuf::from(said.trim()))
     }
 
     /// Where the host finds a port of a service.
     pub fn published(&self, service: &str, port: &str) -> anyhow::Result<String> {
-        let said = self.compose(["port", service, port])?;
+        let said = self.ask_once(&["port", &self.container(service)?, port])?;
         Ok(said.trim().to_owned())
+    }
+
+    /// Asks docker for what stays the same as long as the containers do.
+    pub(super) fn ask_once(&self, arguments: &[&str]) -> anyhow::Result<String> {
+        let question = arguments.join(" ");
+        if let Some(answer) = self.known().get(&question) {
+            return Ok(answer.clone());
+        }
+        let answer = docker(arguments)?;
+        self.known().insert(question, answer.clone());
+        Ok(answer)
+    }
+
+    fn known(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Prints how the containers are, and the end of what those said that are not well.
@@ -239,11 +270,13 @@ impl Project {
     }
 
     fn command<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> Command {
+        // Any verb of docker compose may make containers anew.
+        self.known().clear();
         let mut words = self.tool.iter();
         let mut command = Command::new(words.next().copied().unwrap_or("docker"));
         command.args(words).arg("--file").arg(&self.file);
-        if self.hardware.is_some() {
-            command.arg("--file").arg(self.folder.join(HARDWARE_FILE));
+        for file in &self.overrides {
+            command.arg("--file").arg(file);
         }
         if let Some(name) = &self.name {
             command.args(["--project-name", name]);
@@ -252,6 +285,25 @@ impl Project {
         command.envs(self.settings.iter().map(|(name, value)| (name, value)));
         command
     }
+}
+
+/// What switches off the health check of every service of a compose file.
+fn without_health_checks(file: &Path) -> anyhow::Result<Value> {
+    let reading = || format!("reading {}", file.display());
+    let content: Value =
+        serde_saphyr::from_str(&std::fs::read_to_string(file).with_context(reading)?).with_context(reading)?;
+    let all = content
+        .get("services")
+        .and_then(Value::as_object)
+        .with_context(reading)?;
+    let checked = all
+        .iter()
+        .filter(|(_, service)| service.pointer("/healthcheck/test").is_some());
+    // docker-compose 1.29 refuses to disable a check that has other settings, so the first one never comes.
+    let services: Value = checked
+        .map(|(name, _)| (name, json!({ "healthcheck": { "interval": "240h" } })))
+        .collect();
+    Ok(json!({ "services": services }))
 }
 
 /// Gives each variable a free port. Docker would take another one whenever the container is started again.

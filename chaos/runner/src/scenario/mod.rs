@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use bloodraven_types::ConfigDuration;
-use bloodraven_types::words::{Durability, Outcome as FailoverOutcome};
+use bloodraven_types::group::SidecarSpec;
+use bloodraven_types::words::{Durability, EmergencyPhase, Outcome as FailoverOutcome};
 
 pub use during::During;
 use object::{Fault, Object};
-use words::RunKind;
-pub use words::{Load, Shape};
+pub use words::{Load, RunKind, Shape};
 
 /// What all annotations of scenarios begin with.
 const PREFIX: &str = "chaos.bloodraven.shipstream.io/";
@@ -186,7 +186,7 @@ impl Scenario {
         let phases = kinds.iter().flat_map(|kind| During::phases(*kind));
         let mut scenarios = Vec::new();
         for during in rest.into_iter().chain(phases) {
-            let there = self.with(&during, |scenario| scenario.during = during);
+            let there = self.at(during);
             scenarios.push(there.clone());
             scenarios.extend(shapes.iter().skip(1).map(|shape| there.shaped(*shape)));
         }
@@ -208,7 +208,7 @@ impl Scenario {
         let mut scenarios = vec![self.clone()];
         scenarios.extend(loads.iter().skip(1).map(|load| self.loaded(*load)));
         for &during in moments.iter().skip(1) {
-            scenarios.push(self.with(&during, |scenario| scenario.during = during));
+            scenarios.push(self.at(during));
         }
         let other_shapes = shapes.get(1..).unwrap_or_default();
         scenarios.extend(other_shapes.iter().map(|shape| self.shaped(*shape)));
@@ -265,6 +265,18 @@ impl Scenario {
         scenario.name = format!("{}+{what}", self.name);
         change(&mut scenario);
         scenario
+    }
+
+    /// The same at another moment.
+    fn at(&self, during: During) -> Self {
+        self.with(&during, |scenario| {
+            scenario.during = during;
+            // With `SemiSync` no emergency waits for the lease.
+            if during == During::EmergencyPhase(EmergencyPhase::WaitingForLease) {
+                scenario.durability = Durability::Async;
+                scenario.bounds.without_writer += SidecarSpec::default().lease_timeout.get();
+            }
+        })
     }
 
     /// The same under another load.

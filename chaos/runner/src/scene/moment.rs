@@ -8,6 +8,7 @@ use bloodraven_types::{Group, PlannedFailover, RunId};
 use mysql_async::prelude::Queryable as _;
 
 use super::{FIRST, MOMENT, PATIENCE, REJECTED, SECOND, Scene, told};
+use crate::clients::{DATABASE, TABLE};
 use crate::playground::docker;
 use crate::scenario::During;
 use crate::stepper::Stepper;
@@ -90,6 +91,18 @@ impl Scene<'_> {
 
     /// Causes an emergency, and holds it in this phase.
     async fn hold_emergency(&mut self, phase: EmergencyPhase) -> anyhow::Result<Option<Vec<Asked>>> {
+        // An emergency leaves out a phase that has nothing to do. The session ends with this function, and its lock with it.
+        let mut target = self.group.root(SECOND).await?;
+        if phase == EmergencyPhase::DrainingRelay {
+            target
+                .query_drop(format!("LOCK TABLES {DATABASE}.{TABLE} READ"))
+                .await?;
+            self.clients.at_work().await?;
+        }
+        if phase == EmergencyPhase::WaitingForLease {
+            // It would give the lease back.
+            docker(["kill", &self.group.project.container(&format!("sidecar-{FIRST}"))?])?;
+        }
         let stepper = Stepper::stop(self.group.project)?;
         let before = self.kill_primary().await?;
         let group = self

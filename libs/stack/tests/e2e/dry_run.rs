@@ -1,21 +1,12 @@
 //! Dry runs on real servers: what would block is named by session, lock and lag, and nothing is claimed or changed.
 
-use std::process::Output;
-
 use bloodraven_stack::lab::MysqlAccount;
 use bloodraven_stack::{Program, Stack, StackOptions};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use serde_json::Value;
 
-use crate::support::{SOON, TestResult, eventually};
-
-async fn plugin(stack: &Stack, arguments: &[&str]) -> TestResult<(Option<i32>, String)> {
-    let mut command = stack.kubectl_command()?;
-    let Output { status, stdout, stderr } = command.arg("bloodraven").args(arguments).output().await?;
-    let said = [stdout, stderr].concat();
-    Ok((status.code(), String::from_utf8_lossy(&said).into_owned()))
-}
+use crate::support::{SOON, TestResult, eventually, plugin};
 
 async fn dry_run(stack: &Stack, site: &str) -> TestResult<(Option<i32>, Value)> {
     let (code, said) = plugin(stack, &["promote", "orders", site, "--dry-run", "--output", "json"]).await?;
