@@ -33,7 +33,7 @@ pub(super) fn commands(_: &Group, run: &PlannedFailover) -> Vec<Command> {
 pub(super) fn admitting(group: &Group, run: &PlannedFailover, told: Option<AdmissionFact>, now: Timestamp) -> Verdict {
     // Whatever else is told: a run that was withdrawn takes no claim. Its request may still stand, and goes as well.
     if is_withdrawn(group, run) {
-        let detail = "it was withdrawn while it waited";
+        let detail = "it was withdrawn, or its annotation was removed, while it waited";
         return Verdict::Write(ending::not_started(group, run.clone(), Reason::Canceled, detail, now));
     }
     match told {
@@ -68,14 +68,24 @@ fn keeps_request(run: &PlannedFailover) -> bool {
 }
 
 /// The status writer removes another request that has overwritten a waiting run's own (PF-REQ-06). That is no withdrawal, and the same write
-/// says so.
+/// says so. The note goes when the run's own request stands again.
 pub(super) fn note_overwritten(group: &Group, mut verdict: Verdict) -> Verdict {
-    if let Some(run) = claim::live_run(group).filter(|run| keeps_request(run))
-        && let Verdict::Write(step) = &mut verdict
-        && let Write::Annotations(changes) = &mut step.write
-        && changes.get(annotation::PLANNED_FAILOVER) == Some(&None)
-    {
-        changes.insert(annotation::OVERWRITTEN.to_owned(), Some(run.run_id.to_string()));
+    let Some(run) = claim::live_run(group).filter(|run| keeps_request(run)) else {
+        return verdict;
+    };
+    let key = annotation::OVERWRITTEN.to_owned();
+    if let Verdict::Write(step) = &mut verdict {
+        if let Write::Annotations(changes) = &mut step.write
+            && changes.get(annotation::PLANNED_FAILOVER) == Some(&None)
+        {
+            changes.insert(key, Some(run.run_id.to_string()));
+        }
+    } else if own_request(group, run).is_some() && group.annotation(&key).is_some() {
+        return Verdict::Write(Step {
+            write: Write::Annotations([(key, None)].into()),
+            effects: Vec::new(),
+            then: None,
+        });
     }
     verdict
 }

@@ -276,7 +276,8 @@ fn a_cooldown_found_while_waiting_defers_only_before_the_validation() {
         if annotated {
             world.write_request(PDX);
         } else {
-            world.remove_request();
+            // Another request takes its place, and is removed.
+            world.annotate(FRA);
         }
         world.group.status.active_site = Some(site(IAD));
         groups::failed_over(&mut world.group, IAD, 2);

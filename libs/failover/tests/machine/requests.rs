@@ -323,10 +323,15 @@ fn a_run_that_keeps_its_annotation_is_cancelled_by_its_removal() {
         assert!(world.request_stands());
         world
     };
-    let mut world = waiting();
-    world.remove_request();
-    world.tick();
-    world.assert_ended(Outcome::NotStarted, Reason::Canceled);
+    for later in [&[][..], &[FRA, PDX]] {
+        let mut world = waiting();
+        for value in later {
+            world.annotate(value);
+        }
+        world.remove_request();
+        world.tick();
+        world.assert_ended(Outcome::NotStarted, Reason::Canceled);
+    }
     for other in [FRA, "pdx:nonsense"] {
         let mut world = waiting();
         world.annotate(other);
