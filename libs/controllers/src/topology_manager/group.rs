@@ -182,7 +182,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             converged: BTreeMap::new(),
             semi_sync: BTreeMap::new(),
             unguarded: BTreeMap::new(),
-            sidecars: BTreeMap::new(),
+            sidecars: sidecars::problems(first),
             certificates: BTreeMap::new(),
             updates,
         }

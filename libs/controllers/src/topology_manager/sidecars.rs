@@ -27,7 +27,13 @@ pub(crate) async fn follow<D: Database, S: GroupStore, C: Clock, K: Sidecars>(
     news: mpsc::WeakSender<News>,
     cancel: CancellationToken,
 ) {
-    let mut all: BTreeMap<SiteName, Known> = BTreeMap::new();
+    let known = |problem: Option<String>| Known {
+        had_problem: problem.is_some(),
+        problem,
+        told: None,
+    };
+    let all = problems(&group.borrow()).into_iter();
+    let mut all: BTreeMap<SiteName, Known> = all.map(|(site, problem)| (site, known(problem))).collect();
     loop {
         let current = group.borrow().clone();
         for site in &current.spec.sites {
@@ -51,6 +57,14 @@ pub(crate) async fn follow<D: Database, S: GroupStore, C: Clock, K: Sidecars>(
             return;
         }
     }
+}
+
+/// What the status says of each sidecar. It holds for a topology manager that has just begun, until that has asked.
+pub(super) fn problems(group: &Group) -> BTreeMap<SiteName, Option<String>> {
+    let sites = group.status.sites.iter();
+    sites
+        .map(|site| (SiteName::new(&site.name), site.sidecar_problem.clone()))
+        .collect()
 }
 
 /// What is remembered of one sidecar.
@@ -87,12 +101,11 @@ impl Known {
         };
         // A sidecar that does not answer leaves the end that was known.
         let mut found: Vec<What> = end.map(What::Certificate).into_iter().collect();
-        if self.is_news(problem.filter(|_| site.role == SiteRole::PrimaryCandidate)) {
-            found.push(What::Sidecar(self.problem.clone()));
-            if let Some(problem) = &self.problem {
-                tracing::warn!(group = %group.key, site = %name, problem, "a sidecar cannot do its part");
-                ctx.store.emit(group, EventReason::SidecarNotReady, problem).await;
-            }
+        let begins = self.take_in(problem.filter(|_| site.role == SiteRole::PrimaryCandidate));
+        found.push(What::Sidecar(self.problem.clone()));
+        if let Some(problem) = self.problem.as_ref().filter(|_| begins) {
+            tracing::warn!(group = %group.key, site = %name, problem, "a sidecar cannot do its part");
+            ctx.store.emit(group, EventReason::SidecarNotReady, problem).await;
         }
         let now = ctx.clock.monotonic();
         if let Some(end) = end.filter(|end| end.since(ctx.clock.now()) < CERTIFICATE_END_TOLD_FROM)
@@ -112,9 +125,9 @@ impl Known {
         found
     }
 
-    /// Whether the status has to change. A problem counts from the second time in a row on, since a sidecar that restarts is back sooner. Another
-    /// number in its text, such as a time that has passed, is no change.
-    fn is_news(&mut self, problem: Option<String>) -> bool {
+    /// Whether a problem begins with this answer. One counts from the second time in a row on, since a sidecar that restarts is back sooner. Another
+    /// number in its text, such as a time that has passed, does not change the status.
+    fn take_in(&mut self, problem: Option<String>) -> bool {
         let lasts = std::mem::replace(&mut self.had_problem, problem.is_some());
         let problem = problem.filter(|_| lasts);
         let words = |problem: &Option<String>| {
@@ -122,11 +135,11 @@ impl Known {
                 .as_ref()
                 .map(|text| text.replace(|c: char| !c.is_alphabetic(), ""))
         };
-        let is_news = words(&problem) != words(&self.problem);
-        if is_news {
+        let begins = self.problem.is_none() && problem.is_some();
+        if words(&problem) != words(&self.problem) {
             self.problem = problem;
         }
-        is_news
+        begins
     }
 }
 
@@ -182,7 +195,7 @@ mod tests {
         let world = Setting::new(1).with_lease(SidecarSpec::default()).build();
         let ctx = StepContext::new(world.database(), world.store(), world.clock());
         let (_sender, group) = watch::channel(Arc::new(world.group()));
-        let (news, mut heard) = mpsc::channel(64);
+        let (news, mut heard) = mpsc::channel(256);
         let now = world.wall_clock();
         let ends = [now.after(DAY * 15), now.after(DAY * 13), now.after(DAY * 12)];
         let (certified, cancel) = (Certified(Arc::new(Mutex::new(now))), CancellationToken::new());
@@ -211,7 +224,7 @@ mod tests {
         let mut seen = Vec::new();
         while let Ok(piece) = heard.try_recv() {
             let What::Certificate(end) = piece.what else {
-                panic!("other news of {}", piece.site)
+                continue;
             };
             assert_eq!(piece.site.as_str(), SOURCE);
             seen.push(end);
@@ -221,20 +234,21 @@ mod tests {
         assert_eq!(seen, ends);
     }
 
-    /// A problem is news when it is found twice in a row, when its words change, and when it is over.
+    /// A problem begins when it is found twice in a row. Its text follows other words, and not other numbers.
     #[test]
     fn a_problem_that_lasts_is_told_once() {
         let mut known = Known::default();
-        for (problem, is_news) in [
-            (Some("no answer"), false),
-            (None, false),
-            (Some("no news for 3s"), false),
-            (Some("no news for 13s"), true),
-            (Some("no news for 23.5s"), false),
-            (Some("no answer"), true),
-            (None, true),
+        for (problem, begins, status) in [
+            (Some("no answer"), false, None),
+            (None, false, None),
+            (Some("no news for 3s"), false, None),
+            (Some("no news for 13s"), true, Some("no news for 13s")),
+            (Some("no news for 23.5s"), false, Some("no news for 13s")),
+            (Some("no answer"), false, Some("no answer")),
+            (None, false, None),
         ] {
-            assert_eq!(known.is_news(problem.map(str::to_owned)), is_news, "{problem:?}");
+            assert_eq!(known.take_in(problem.map(str::to_owned)), begins, "{problem:?}");
+            assert_eq!(known.problem.as_deref(), status);
         }
     }
 }
