@@ -11,7 +11,7 @@ metadata:
     chaos.bloodraven.shipstream.io/without-a-writer: 15s
     chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 5s
     chaos.bloodraven.shipstream.io/runs-end: Succeeded
-    chaos.bloodraven.shipstream.io/during: promoting, planned-failover, rolling-back, emergency-promoting, rest
+    chaos.bloodraven.shipstream.io/during: waiting-for-lag, promoting, rolling-back, emergency-promoting, rest
     chaos.bloodraven.shipstream.io/shapes: as-written, stopped, frozen
     chaos.bloodraven.shipstream.io/matrix: planned-failover, emergency
 spec:

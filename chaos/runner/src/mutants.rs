@@ -11,7 +11,7 @@ use crate::SCENARIOS;
 use crate::outcome::Result;
 use crate::playground::{Extras, docker};
 use crate::scenario::Scenario;
-use crate::suite::{play_twice, with_group};
+use crate::suite::{play_until_shown, with_group};
 
 /// The folder of patches.
 const FOLDER: &str = "chaos/mutants";
@@ -58,7 +58,7 @@ pub(crate) fn run(workspace: &Workspace, only: Option<&str>) -> anyhow::Result<(
             ..Extras::default()
         };
         let outcome = with_group(workspace, &extras, async |project| {
-            Ok(play_twice(project, scenario, true).await)
+            Ok(play_until_shown(project, scenario, true).await)
         })?;
         let broken = match &outcome.result {
             Result::Failed(why) => why

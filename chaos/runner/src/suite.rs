@@ -23,6 +23,8 @@ const WITHOUT: [&str; 1] = ["client"];
 const LOOP_DEVICES: &str = "/dev/loop-control";
 /// How many of all scenarios may show nothing before the suite counts as failed. Of a part none may, but what this machine cannot play.
 const INCONCLUSIVE: usize = 2;
+/// How often a scenario is played that shows nothing. On a busy machine one run in ten is held a phase too late. A failure is never played again.
+const TRIES: usize = 4;
 
 /// Plays what is asked for.
 pub(crate) fn run(workspace: &Workspace, options: &Chaos) -> anyhow::Result<()> {
@@ -95,7 +97,7 @@ fn side_by_side(
                 };
                 let breaks = scenario.breaks();
                 println!("\n[{}/{}] {}: {breaks}", begun + 1, scenarios.len(), scenario.name);
-                let outcome = play_twice(project, scenario, was_whole).await;
+                let outcome = play_until_shown(project, scenario, was_whole).await;
                 was_whole = outcome.has_passed();
                 let mut outcomes = outcomes.lock().unwrap_or_else(PoisonError::into_inner);
                 outcomes.insert(number, outcome);
@@ -157,11 +159,14 @@ pub(crate) fn report_folder(workspace: &Workspace) -> PathBuf {
     workspace.programs().with_file_name("chaos")
 }
 
-/// Plays one, and once more when nothing was shown.
-pub(crate) async fn play_twice(project: &Project, scenario: &Scenario, was_whole: bool) -> Outcome {
+/// Plays one, and again while nothing is shown.
+pub(crate) async fn play_until_shown(project: &Project, scenario: &Scenario, was_whole: bool) -> Outcome {
     let mut outcome = play_or_tell(project, scenario, was_whole).await;
     // A moment that was missed, or a machine that was busy with something else.
-    if let Result::Inconclusive(why) = &outcome.result {
+    for _ in 1..TRIES {
+        let Result::Inconclusive(why) = &outcome.result else {
+            break;
+        };
         println!("once more, since nothing is shown: {why}");
         let first = outcome;
         outcome = play_or_tell(project, scenario, first.is_whole_again()).await;

@@ -293,8 +293,8 @@ impl Scenario {
     fn shaped(&self, shape: Shape) -> Self {
         self.with(&shape, |scenario| {
             scenario.shape = shape;
-            // A host that is woken answers what has reached it before anything can fence it: only `SemiSync` promises more there.
-            if shape != Shape::Frozen {
+            // Behind a cut the fence is the question, as under a load. Of a host that dies or is woken only `SemiSync` promises more.
+            if matches!(shape, Shape::Reset | Shape::OneWayTo | Shape::OneWayFrom) {
                 scenario.durability = Durability::Async;
             }
         })

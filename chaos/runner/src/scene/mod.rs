@@ -45,8 +45,8 @@ pub(crate) struct Scene<'a> {
     second: Option<(Asked, Events)>,
     /// The latest emergency before the one that the fault is to meet.
     known: Option<RunId>,
-    /// Keeps the run in its phase until the faults have begun.
-    held: Option<Stepper>,
+    /// Keeps the run in its phase until the faults have begun, with the session whose lock gives that phase its work.
+    held: Option<(Stepper, Option<mysql_async::Conn>)>,
     /// When the last fault has ended.
     pub(crate) healed: Instant,
     /// What was broken, and when.

@@ -85,13 +85,13 @@ impl Scene<'_> {
         if run.phase != phase {
             bail!("the planned failover was held in {}, after {phase}", run.phase);
         }
-        self.held = Some(stepper);
+        self.held = Some((stepper, None));
         Ok(Some(vec![asked]))
     }
 
     /// Causes an emergency, and holds it in this phase.
     async fn hold_emergency(&mut self, phase: EmergencyPhase) -> anyhow::Result<Option<Vec<Asked>>> {
-        // An emergency leaves out a phase that has nothing to do. The session ends with this function, and its lock with it.
+        // An emergency leaves out a phase that has nothing to do.
         let mut target = self.group.root(SECOND).await?;
         if phase == EmergencyPhase::DrainingRelay {
             target
@@ -114,7 +114,7 @@ impl Scene<'_> {
         if found != phase {
             bail!("the emergency was held in {found}, after {phase}");
         }
-        self.held = Some(stepper);
+        self.held = Some((stepper, Some(target)));
         Ok(Some(Vec::new()))
     }
 
