@@ -89,6 +89,8 @@ x-dragonfly: &dragonfly
 # What these three images have cannot ask their servers. The volume `probe` has a program that can, and all that it needs: `setup` puts it there.
 # `ld.so` loads it with its libraries; where it needs none, as in a release image, `ld.so` is the program itself.
 x-nats: &nats
+  # The servers in Go share the processors with everything else: they collect garbage less often.
+  environment: &go { GOGC: "300" }
   image: ${NATS_IMAGE:-nats:2}
   restart: unless-stopped
   healthcheck:
@@ -129,6 +131,7 @@ services:
   etcd:
     image: ${ETCD_IMAGE:-registry.k8s.io/etcd:3.6.5-0}
     entrypoint: [etcd]
+    environment: *go
     command:
       - --data-dir=/data
       - --listen-client-urls=http://0.0.0.0:2379
@@ -143,6 +146,7 @@ services:
   kube-apiserver:
     image: ${KUBE_APISERVER_IMAGE:-registry.k8s.io/kube-apiserver:v1.34.3}
     entrypoint: [kube-apiserver]
+    environment: *go
     command:
       - --etcd-servers=http://etcd:2379
       - --secure-port=6443
