@@ -47,13 +47,13 @@ pub(crate) fn explain(group: &Group, event: Option<&str>, now: Timestamp) -> Str
         None => text.push_str("No planned failover was asked for yet.\n"),
     }
     text.push_str(&recovery(group, now));
-    text.push_str(&of_sites(group, &text));
     if let Some(event) = event {
         text.push_str(&format!("\nThe last refusal (an Event): {event}\n"));
     }
     // A block ends with an empty line, for what follows it.
     text.truncate(text.trim_end().len());
     text.push('\n');
+    text.push_str(&of_sites(group, &text));
     let has_writer = without_writer.is_empty();
     text.push_str(&runbook(group, Seen { has_writer, is_kept }, now));
     text
