@@ -6,7 +6,8 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_sim::server::Server;
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::{Setting, World};
-use bloodraven_types::group::{FailoverRecord, PlannedFailoverHold, SidecarSpec};
+use bloodraven_types::annotation::EMERGENCY_WITHOUT_LEASE;
+use bloodraven_types::group::{FailoverRecord, PlannedFailoverHold};
 use bloodraven_types::words::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::{Reason, RecloneRequest, RunId};
 use futures::future::ready;
@@ -267,8 +268,13 @@ fn the_end_of_a_certificate_is_in_the_status() {
 /// successor stays read-only, it is.
 #[test]
 fn a_replaced_primary_is_not_lost_a_second_time() {
-    let world = Setting::new(1).with_lease(SidecarSpec::default()).build();
+    let world = Setting::new(1).build();
     let mut group = world.group();
+    // No sidecar runs here, so there is no lease.
+    group.spec.write_lease.enabled = false;
+    group
+        .annotations
+        .insert(EMERGENCY_WITHOUT_LEASE.to_owned(), "true".to_owned());
     let (_sender, watched) = watch::channel(Arc::new(group.clone()));
     let (seen, updates) = (watch::channel(PrimarySight::Undecided).0, watch::channel(None).0);
     let mut topology = Topology::new(context(&world), (watched, &group), (seen, updates));
