@@ -290,11 +290,11 @@ pub struct Chaos {
     /// Plays only the scenarios whose name contains this; may be given more than once.
     #[arg(long, value_name = "NAME")]
     pub only: Vec<String>,
-    /// Plays every scenario, for about an hour; without it a tenth of them is played, another one after each commit.
+    /// Plays every scenario, for more than an hour; without it a twentieth of them is played, another one after each commit.
     #[arg(long)]
     pub all: bool,
-    /// Plays this tenth of them.
-    #[arg(long, value_name = "1..10", conflicts_with = "all", value_parser = clap::value_parser!(u64).range(1..=10))]
+    /// Plays this twentieth of them.
+    #[arg(long, value_name = "1..20", conflicts_with = "all", value_parser = clap::value_parser!(u64).range(1..=Chaos::PARTS))]
     pub part: Option<u64>,
     /// Chooses from the matrix in place of the catalogue: each part of a group killed, stopped and frozen in each phase, and each cut under each
     /// load. All of it takes hours.
@@ -315,6 +315,11 @@ pub struct Chaos {
     /// Where the report goes. Default: `chaos` beside the folder of the programs.
     #[arg(long, value_name = "FOLDER")]
     pub report: Option<PathBuf>,
+}
+
+impl Chaos {
+    /// Into how many parts the scenarios are divided, so that one takes less than eight minutes.
+    pub const PARTS: u64 = 20;
 }
 
 /// What plays scenarios.

@@ -18,7 +18,7 @@ use std::process::ExitCode;
 
 use clap::Parser as _;
 
-pub use long::{LongTests, PART_VARIABLE};
+pub use long::{LongTests, PART_VARIABLE, commit_number};
 pub use workspace::{Workspace, forget_package};
 
 /// Names the folder in which tests on real servers leave what their situations came to.

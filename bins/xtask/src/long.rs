@@ -62,7 +62,8 @@ impl fmt::Display for LongTests {
 }
 
 /// How many commits led to the one that is checked out, or when it was made; nothing without git, as in an unpacked archive.
-fn commit_number(checkout: &Path) -> Option<u64> {
+#[must_use]
+pub fn commit_number(checkout: &Path) -> Option<u64> {
     let git = |arguments: &[&str]| {
         let mut command = Command::new("git");
         command.args(arguments).current_dir(checkout).stderr(Stdio::null());

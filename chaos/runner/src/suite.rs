@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use anyhow::{Context, anyhow, bail};
 use bloodraven_xtask::cli::{Chaos, Driver};
-use bloodraven_xtask::{LongTests, Workspace};
+use bloodraven_xtask::{Workspace, commit_number};
 use tokio::sync::RwLock;
 
 use crate::outcome::{Outcome, Result};
@@ -145,11 +145,12 @@ fn chosen(workspace: &Workspace, options: &Chaos) -> anyhow::Result<Vec<Scenario
         }
         return Ok(scenarios);
     }
-    let part = LongTests::asked_for(workspace, options.all, options.part);
+    let of_commit = || commit_number(workspace.root()).unwrap_or_default() % Chaos::PARTS + 1;
+    let part = options.part.unwrap_or_else(of_commit);
     // Neighbours are alike: a part takes one here and there.
-    let numbered = scenarios.into_iter().zip(0..);
+    let numbered = scenarios.into_iter().zip(0_u64..);
     Ok(numbered
-        .filter(|(_, number)| part.has(*number))
+        .filter(|(_, number)| options.all || number % Chaos::PARTS + 1 == part)
         .map(|(scenario, _)| scenario)
         .collect())
 }
