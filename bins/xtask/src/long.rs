@@ -33,15 +33,6 @@ impl LongTests {
         }
     }
 
-    /// Whether this is one of the part's, in a row of which each part takes one here and there.
-    #[must_use]
-    pub const fn has(self, number: u64) -> bool {
-        match self {
-            Self::All => true,
-            Self::Part(part) => number % PARTS + 1 == part,
-        }
-    }
-
     /// The part's share of what is counted from 0 to `whole`.
     #[must_use]
     pub fn of(self, whole: u64) -> std::ops::Range<u64> {
@@ -90,12 +81,6 @@ mod tests {
             assert_eq!(LongTests::All.of(whole), 0..whole);
         }
         assert_eq!(LongTests::Part(3).to_string(), "3/10");
-        let takers = |number| {
-            (1..=PARTS)
-                .filter(move |part| LongTests::Part(*part).has(number))
-                .count()
-        };
-        assert!((0..100).all(|number| takers(number) == 1));
     }
 
     /// A commit has its turn by how many there were, and in a shallow clone, where that is always one, by its time.
