@@ -1,5 +1,6 @@
 //! Plays scenarios one after the other on one group, and reports them.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -78,10 +79,9 @@ fn side_by_side(
     jobs: usize,
 ) -> (Vec<Outcome>, anyhow::Result<()>) {
     let (next, outcomes) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
-    // Who keeps the machine busy would break the bounds of the others, and waits for them: that costs least in the end.
+    // A scenario that keeps the machine busy would break the bounds of the others, and waits for them.
     let machine = RwLock::new(());
-    let mut order: Vec<(usize, &Scenario)> = scenarios.iter().enumerate().collect();
-    order.sort_by_key(|(_, scenario)| scenario.takes_the_machine());
+    let order = playing_order(scenarios);
     let play = || {
         with_group(workspace, extras, async |project| {
             let mut was_whole = true;
@@ -112,6 +112,14 @@ fn side_by_side(
     });
     let outcomes = outcomes.into_inner().unwrap_or_else(PoisonError::into_inner);
     (outcomes.into_values().collect(), ended)
+}
+
+/// The scenarios with their positions, in the order in which groups wait least for each other: long faults first, and last what needs the
+/// machine alone.
+fn playing_order(scenarios: &[Scenario]) -> Vec<(usize, &Scenario)> {
+    let mut order: Vec<(usize, &Scenario)> = scenarios.iter().enumerate().collect();
+    order.sort_by_key(|(_, scenario)| (scenario.takes_the_machine(), Reverse(scenario.longest_fault())));
+    order
 }
 
 /// Writes the report, and says how all of it went.
@@ -251,4 +259,24 @@ fn conclude(outcomes: &[Outcome], page: &Path, inconclusive_at_most: usize) -> a
         bail!("{failed} scenarios broke a bound, and {inconclusive} showed nothing");
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::playing_order;
+    use crate::SCENARIOS;
+    use crate::scenario::Scenario;
+
+    /// The fault of five minutes begins first wherever it stands, and a busy machine comes last.
+    #[test]
+    fn long_faults_begin_first() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let mut scenarios = Scenario::read_folder(&root.join(SCENARIOS)).unwrap();
+        scenarios.reverse();
+        let order = playing_order(&scenarios);
+        assert_eq!(order[0].1.longest_fault().as_secs(), 300);
+        assert!(order.last().unwrap().1.takes_the_machine());
+    }
 }

@@ -246,6 +246,12 @@ impl Scenario {
         faults.any(|fault| matches!(fault, Fault::StressChaos(_)))
     }
 
+    /// How long its longest fault lasts.
+    pub(crate) fn longest_fault(&self) -> Duration {
+        let durations = self.objects.iter().flat_map(|object| object.lasts_for(self.shape));
+        durations.max().unwrap_or_default()
+    }
+
     /// Whether a site's server stands still and wakes: it is open until its sidecar, which wakes with it, has fenced it.
     pub fn wakes_a_server(&self) -> bool {
         let mut faults = self.objects.iter().map(|object| &object.fault);
