@@ -36,6 +36,8 @@ pub(crate) enum Written {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NewestEvent {
     version: String,
+    /// When it was last seen.
+    pub(crate) time: Option<Timestamp>,
     /// Its reason.
     pub(crate) reason: String,
     /// What it says.
@@ -184,6 +186,7 @@ impl Server {
             .filter(wanted)
             .max_by_key(time)
             .map(|event| NewestEvent {
+                time: time(&event).map(Timestamp::new),
                 version: event.metadata.resource_version.unwrap_or_default(),
                 reason: event.reason.unwrap_or_default(),
                 message: event.message.unwrap_or_default(),

@@ -133,7 +133,9 @@ fn progress(run: &PlannedFailover) -> String {
             said.push(format!("{reason}{retry}"));
         }
     }
-    if !run.message.is_empty() {
+    // The message of a run that waits repeats the detail.
+    let repeats = |detail: &String| !said.is_empty() && run.message.ends_with(detail);
+    if !run.message.is_empty() && !admission.wait_detail.as_ref().is_some_and(repeats) {
         said.push(run.message.clone());
     }
     if said.is_empty() {

@@ -87,7 +87,7 @@ pub(crate) async fn run(server: &Server, options: &Promote) -> anyhow::Result<u8
     ))
 }
 
-/// What Ctrl-C means for the failover: nothing.
+/// What Ctrl-C and `--timeout` mean for the failover: nothing.
 fn left_alone(group: &Group) -> String {
     let name = &group.key.name;
     format!(
@@ -133,7 +133,7 @@ impl Waiting {
                     .map_or_else(|| "the request".to_owned(), |id| format!("run {id}"));
                 return Ok(refuse(
                     exit::UNFINISHED,
-                    &format!("{run} has not ended within {timeout:?}; it goes on"),
+                    &format!("{run} has not ended within {timeout:?}, and is {}", left_alone(group)),
                 ));
             };
             let Some(seen) = version.context("the watch ended")?? else {
@@ -149,8 +149,11 @@ impl Waiting {
                 Step::Deferred { line, retry } => {
                     line.iter().for_each(|line| say(start, line));
                     if !within(retry, timeout.saturating_sub(start.elapsed())) {
-                        let problem = "the run is deferred for longer than --timeout; it goes on by itself";
-                        return Ok(refuse(exit::UNFINISHED, problem));
+                        let problem = format!(
+                            "the run is deferred for longer than --timeout, and is {}",
+                            left_alone(group)
+                        );
+                        return Ok(refuse(exit::UNFINISHED, &problem));
                     }
                 }
                 Step::Ended(ending) => return Ok(finish(start, &seen, &ending)),

@@ -108,6 +108,20 @@ fn an_active_target_is_nothing_to_ask_for() {
     ));
 }
 
+/// What a run waits for stands once in its line.
+#[test]
+fn a_wait_is_told_once() {
+    let mut follower = follower(&Fixture::idle().request("pdx").group(), None, false);
+    let waits = json!({
+        "admission": { "waitReason": "TargetLagging", "waitDetail": "pdx is behind" },
+        "message": "admission waiting (TargetLagging): pdx is behind",
+    });
+    assert_eq!(
+        follower.see(&Fixture::admitting("Admitting").run(waits).group()),
+        Step::Progress("phase: Admitting — waits for TargetLagging (pdx is behind)".to_owned())
+    );
+}
+
 /// A run is followed from the request through its phases to its end, each step said once. spec: PF-CLI-02
 #[test]
 fn a_run_is_followed_to_its_end() {

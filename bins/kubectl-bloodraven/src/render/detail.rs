@@ -18,6 +18,7 @@ pub(crate) fn detail(seen: &Seen, columns: Columns, now: Timestamp) -> String {
     let mut text = header(group, now);
     text.push('\n');
     text.push_str(&sites(group, columns, now));
+    text.push_str(&unready_sites(group));
     text.push_str(&recovery(group, now));
     if let Some(run) = group.run() {
         text.push('\n');
@@ -87,6 +88,17 @@ fn sites(group: &Group, columns: Columns, now: Timestamp) -> String {
     )
 }
 
+/// What the table does not show of a site that replicates, and that matters in its next failover.
+fn unready_sites(group: &Group) -> String {
+    let mut text = String::new();
+    for site in &group.status.sites {
+        for problem in site.sidecar_problem.iter().chain(&site.semi_sync_problem) {
+            text.push_str(&format!("\nSite {}: {problem}\n", site.name));
+        }
+    }
+    text
+}
+
 fn site_row(group: &Group, site: &SiteSpec, columns: Columns, now: Timestamp) -> Vec<String> {
     let unknown = SiteStatus::default();
     let found = group
@@ -121,7 +133,7 @@ fn site_row(group: &Group, site: &SiteSpec, columns: Columns, now: Timestamp) ->
             or_nothing(status.divergent_transaction_count),
             or_nothing(status.server_uuid),
             or_nothing(status.gtid_executed.as_ref().map(|set| set.replace(['\n', ' '], ""))),
-            or_nothing(status.message.as_ref().or(status.sidecar_problem.as_ref())),
+            or_nothing(status.message.as_ref()),
         ]);
     }
     cells

@@ -44,8 +44,8 @@ pub(crate) const fn of_wait(reason: WaitReason) -> Explanation {
             "bring the site back; a planned failover never goes on without it",
         ),
         WaitReason::TargetNotReady => says(
-            "the target is no healthy replica of the source",
-            "mend its replication: both threads running, no error, no SOURCE_DELAY, following the source",
+            "the target is no healthy replica of the source, or its sidecar is not ready",
+            "mend what the detail names: its sidecar has to run, and its replication to follow the source without an error or a SOURCE_DELAY",
         ),
         WaitReason::TargetLagging => says(
             "the target has not applied yet what the source has executed, which the write outage would last",
@@ -123,7 +123,7 @@ pub(crate) const fn of_reason(reason: Reason) -> Explanation {
             "mend status.lastFailover or its annotations",
         ),
         Reason::Canceled => says(
-            "the annotation was removed while the request was deferred",
+            "the request was withdrawn while it waited",
             "annotate again if it is still wanted",
         ),
         Reason::UnexpectedActiveSite => says(

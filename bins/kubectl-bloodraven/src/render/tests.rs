@@ -30,6 +30,17 @@ fn a_group_without_a_run() {
     insta::assert_snapshot!(shown(&Fixture::idle(), NARROW));
 }
 
+/// A sidecar that is down, and durability that is not in force, show without the wide table.
+#[test]
+fn an_unready_site_is_named() {
+    for field in ["sidecarProblem", "semiSyncProblem"] {
+        let mut sites = Fixture::idle().value()["status"]["sites"].take();
+        sites[1][field] = json!("no answer");
+        let text = shown(&Fixture::idle().status("sites", sites), NARROW);
+        assert!(text.contains("Site pdx: no answer"), "{text}");
+    }
+}
+
 /// The wide table adds identities, convergence and what went wrong.
 #[test]
 fn a_group_in_wide_columns() {

@@ -1,0 +1,213 @@
+//! What `explain` says of fixed groups.
+
+use bloodraven_types::words::{DeferReason, EmergencyPhase};
+use serde_json::json;
+
+use super::*;
+use crate::fixture::{Fixture, now};
+
+/// Every reason to wait, to defer and to refuse or end has its explanation and a next step, and no two reasons of a kind are
+/// told in the same words. spec: X-DRY-01, PF-ADM-12, PF-OBS-01
+#[test]
+fn every_reason_is_explained() {
+    let mut text = String::new();
+    let mut add = |kind: &str, name: &str, explanation: Explanation| {
+        let Explanation { why, next } = explanation;
+        assert!(why.len() > 10 && next.len() > 5, "{name}");
+        text.push_str(&format!("{kind} {name}\n  why:  {why}\n  next: {next}\n"));
+    };
+    for reason in WaitReason::ALL {
+        add("wait", reason.as_str(), of_wait(*reason));
+    }
+    for reason in DeferReason::ALL {
+        add("defer", reason.as_str(), of_deferral(*reason));
+    }
+    for reason in Reason::ALL {
+        add("end", reason.as_str(), of_reason(*reason));
+    }
+    for reason in EmergencyWaitReason::ALL {
+        add("emergency wait", reason.as_str(), of_emergency_wait(*reason));
+    }
+    for phase in EmergencyPhase::ALL {
+        add("emergency phase", phase.as_str(), of_emergency_phase(*phase));
+    }
+    insta::assert_snapshot!("explanations", text);
+}
+
+/// A run that waits, one that is deferred, one that ended and a hold are told with the reason, its detail and the next step.
+/// spec: X-DRY-01
+#[test]
+fn each_state_is_explained() {
+    let waits = json!({ "admission": {
+        "deadlineTime": "2026-04-20T14:42:00Z", "waitReason": "TargetLagging", "waitDetail": "pdx is behind",
+    }});
+    let deferred = json!({ "admission": { "deferReason": "CooldownActive", "retryTime": "2026-04-20T14:41:30Z" }});
+    for (name, fixture, event) in [
+        ("explain_waits", Fixture::admitting("Admitting").run(waits), None),
+        ("explain_deferred", Fixture::admitting("Deferred").run(deferred), None),
+        ("explain_succeeded", Fixture::succeeded(), None),
+        (
+            "explain_idle",
+            Fixture::idle(),
+            Some("planned-failover annotation ignored"),
+        ),
+    ] {
+        insta::assert_snapshot!(name, explain(&fixture.seen().group, event, now()));
+    }
+}
+
+/// A target that can never have what the primary has is told as such, with the way out, and not as one that is behind.
+#[test]
+fn a_target_that_never_catches_up() {
+    let waits = json!({ "admission": { "deadlineTime": "2026-04-20T14:42:00Z", "waitReason": "TargetLagging" }});
+    let mut stored = Fixture::admitting("Admitting").run(waits).value();
+    let behind = explain(&bloodraven_crd::read(stored.clone()).unwrap(), None, now());
+    assert!(!behind.contains("no waiting brings them"), "{behind}");
+    stored["status"]["sites"][1]["recoveryState"] = json!("NeedsReclone");
+    let never = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
+    for words in ["no waiting brings them", "kubectl bloodraven reclone orders pdx --cold"] {
+        assert!(never.contains(words), "{words}: {never}");
+    }
+}
+
+/// A group without a primary is told so and what follows, and a follower's error as the server said it. spec: X-DRY-01
+#[test]
+fn what_is_broken_is_told_first() {
+    let error = "replication has stopped with an error: 1050 Table 't' already exists";
+    let mut stored = Fixture::idle().value();
+    stored["status"]["activeSite"] = json!(null);
+    let two_writers = bloodraven_crd::read(stored.clone()).unwrap();
+    assert!(!explain(&two_writers, None, now()).contains("no site takes writes"));
+    stored["status"]["sites"][0]["state"] = json!("unreachable");
+    stored["status"]["sites"][1]["sourceConvergenceState"] = json!("Pending");
+    stored["status"]["sites"][1]["sourceConvergenceReason"] = json!("MutationFailed");
+    stored["status"]["sites"][1]["message"] = json!(error);
+    let told = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
+    for words in [
+        "no site takes writes",
+        "an emergency failover begins",
+        "Site pdx is no follower",
+        error,
+    ] {
+        assert!(told.contains(words), "{words}: {told}");
+    }
+    assert!(!explain(&Fixture::idle().group(), None, now()).contains("no site takes writes"));
+}
+
+/// A primary that has just been lost is told while it is still called active, and so are two writers. spec: X-DRY-01
+#[test]
+fn a_lost_primary_and_two_writers_are_told() {
+    for (site, state, expected) in [
+        (0, "unreachable", "iad does not answer"),
+        (1, "writable", "iad and pdx take writes at the same time"),
+    ] {
+        let mut stored = Fixture::idle().value();
+        stored["status"]["sites"][site]["state"] = json!(state);
+        let told = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
+        assert!(told.contains(expected), "{told}");
+    }
+}
+
+/// The explanation ends with the runbook's section about each state that it tells of, and has no such line where there is none.
+#[test]
+fn it_ends_with_the_runbook() {
+    let sections = |mut stored: serde_json::Value| {
+        stored["status"]["sites"][2]["state"] = json!("read-only");
+        let told = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
+        let links = told
+            .lines()
+            .filter_map(|line| line.strip_prefix("Runbook: k8s/runbook.md#"));
+        links.map(str::to_owned).collect::<Vec<_>>()
+    };
+    let mut lost = Fixture::idle().value();
+    lost["status"]["activeSite"] = json!(null);
+    lost["status"]["sites"][0]["state"] = json!("unreachable");
+    let mut two = Fixture::idle().value();
+    two["status"]["sites"][1]["state"] = json!("writable");
+    let mut parted = Fixture::idle().value();
+    parted["status"]["sites"][1]["recoveryState"] = json!("RecoveryBlocked");
+    let mut stopped = Fixture::idle().value();
+    stopped["status"]["sites"][1]["sourceConvergenceReason"] = json!("MutationFailed");
+    let mut alone = Fixture::idle().value();
+    for site in alone["status"]["sites"].as_array_mut().unwrap() {
+        site["lastSeen"] = json!("2026-04-20T14:00:00Z");
+    }
+    for (stored, expected) in [
+        (lost, &["mysqlgroupwithoutwriter", "mysqlsiteunreachable"][..]),
+        (two, &["mysqlgroupwithtwowriters"]),
+        (parted, &["mysqlsitehasparted"]),
+        (stopped, &["mysqlreplicastopped"]),
+        (alone, &["bloodravenwithoutleader"]),
+        (Fixture::running("WaitingForLag").value(), &["mysqlfailoverstuck"]),
+        (
+            Fixture::succeeded().held().value(),
+            &["mysqlautomationheld", "mysqlfailoverneedshuman"],
+        ),
+        (Fixture::idle().value(), &[]),
+        (Fixture::succeeded().value(), &[]),
+    ] {
+        assert_eq!(sections(stored), expected);
+    }
+}
+
+/// What stands beside the latest run is told too: a hold that only the condition carries, a request that was not taken up, and an
+/// emergency that waits. spec: X-DRY-01
+#[test]
+fn what_stands_beside_the_run_is_explained() {
+    let condition = json!([{
+        "type": "AutomaticFailoverHeld", "status": "True", "reason": "SplitBrain",
+        "message": "two sites took writes", "lastTransitionTime": "2026-04-20T14:32:12Z",
+    }]);
+    let emergency = json!({
+        "runID": crate::fixture::RUN, "revision": 4, "epoch": 2, "phase": "Surveying", "cause": "PrimaryUnreachable",
+        "sourceSite": "iad", "startTime": "2026-04-20T14:39:50Z", "waitReason": "ConsentMissing",
+        "waitDetail": "\"pdx\": its sidecar does not answer", "waitTime": "2026-04-20T14:39:55Z",
+    });
+    let mut parted = emergency.clone();
+    parted["waitReason"] = json!("IncomparableCandidates");
+    let parted = Fixture::idle().status("emergency", parted);
+    let told = explain(&parted.seen().group, None, now());
+    assert!(told.contains("kubectl bloodraven choose orders <site>"), "{told}");
+    for (name, fixture) in [
+        (
+            "explain_held_by_condition",
+            Fixture::idle().status("conditions", condition),
+        ),
+        ("explain_not_taken_up", Fixture::idle().request("pdx")),
+        ("explain_emergency", Fixture::succeeded().status("emergency", emergency)),
+    ] {
+        insta::assert_snapshot!(name, explain(&fixture.seen().group, None, now()));
+    }
+}
+
+/// An emergency that has promoted a site comes before an older planned failover, and is left out after a later one.
+#[test]
+fn the_latest_failover_is_told_first() {
+    let told = |outcome: &str, end: &str| {
+        let emergency = json!({
+            "runID": crate::fixture::RUN, "revision": 9, "epoch": 2, "phase": "Ended", "cause": "PrimaryUnreachable",
+            "sourceSite": "pdx", "targetSite": "iad", "startTime": end, "result": { "outcome": outcome, "completionTime": end },
+        });
+        explain(
+            &Fixture::succeeded().status("emergency", emergency).group(),
+            None,
+            now(),
+        )
+    };
+    let later = told("Promoted", "2026-04-20T14:39:00Z");
+    assert!(later.lines().next().unwrap().contains("iad was promoted"), "{later}");
+    assert!(later.contains("The planned failover that was asked for"), "{later}");
+    assert!(!told("Promoted", "2026-04-20T14:00:00Z").contains("emergency"));
+    assert!(!told("NotNeeded", "2026-04-20T14:39:00Z").contains("emergency"));
+}
+
+/// What is said of several sites stands once, with all their names.
+#[test]
+fn a_shared_message_is_told_once() {
+    let mut stored = Fixture::idle().value();
+    for site in [1, 2] {
+        stored["status"]["sites"][site]["message"] = json!("no route");
+    }
+    let told = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
+    assert!(told.contains("Sites pdx, ord: no route"), "{told}");
+}
