@@ -7,13 +7,15 @@ use std::time::Duration;
 use bloodraven_types::group::{HELD_CONDITION, SiteSpec, SiteStatus};
 use bloodraven_types::preflight::{self, DryRun};
 use bloodraven_types::runbook::Section;
-use bloodraven_types::words::{Check, Severity as Weight};
+use bloodraven_types::words::{Check, ConvergenceReason, Severity as Weight, SiteRole};
 use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
 
 use crate::facts::Server;
 use crate::finding::Finding;
 use crate::variables::in_file;
 
+/// What shows metadata locks in the performance schema. A dry run names it where it is off.
+const LOCK_INSTRUMENT: &str = "wait/lock/metadata/sql/mdl";
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// From this long before a certificate's end on it is told.
 const CERTIFICATE: Duration = Duration::from_secs(14 * 24 * 3600);
@@ -130,11 +132,8 @@ fn site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding> {
         SiteState::Unknown | SiteState::Writable | SiteState::ReadOnly => {
             if let Some(message) = &status.message {
                 let mend = format!("kubectl bloodraven explain {name}");
-                found.push(
-                    Finding::warning(format!("the controllers say: {message}"))
-                        .at(&site)
-                        .mended_by(mend),
-                );
+                let weigh = if is_stopped_candidate(group, status) { Finding::error } else { Finding::warning };
+                found.push(weigh(format!("the controllers say: {message}")).at(&site).mended_by(mend));
             }
         }
     }
@@ -157,6 +156,22 @@ fn site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding> {
         found.extend(finding.map(|finding| finding.at(&site).mended_by(mend)));
     }
     found
+}
+
+/// Whether a site that is there to take the role cannot, until an administrator has mended its replication.
+fn is_stopped_candidate(group: &Group, status: &SiteStatus) -> bool {
+    let site = group.site(&SiteName::new(&status.name));
+    let has_stopped = status.source_convergence_reason.is_some_and(|reason| match reason {
+        ConvergenceReason::MutationFailed
+        | ConvergenceReason::GTIDDiverged
+        | ConvergenceReason::TransactionsPurged
+        | ConvergenceReason::RecloneFailed => true,
+        ConvergenceReason::DirectSource
+        | ConvergenceReason::SourceMismatch
+        | ConvergenceReason::ProbeFailed
+        | ConvergenceReason::Recloning => false,
+    });
+    has_stopped && site.is_some_and(|site| site.role == SiteRole::PrimaryCandidate)
 }
 
 fn sidecar_mend(group: &str) -> String {
@@ -290,6 +305,9 @@ fn of_dry_run(finding: &preflight::Finding, group: &Group, objects: &Objects) ->
             let site = finding.site.as_ref().map_or("SITE", SiteName::as_str);
             format!("kubectl bloodraven reclone {name} {site} --cold")
         }
+        Check::NotVisible if finding.detail.contains(LOCK_INSTRUMENT) => in_file(&format!(
+            "performance_schema = ON and performance_schema_instrument = '{LOCK_INSTRUMENT}=ON'"
+        )),
         Check::NotVisible => format!("kubectl bloodraven prepare {name}"),
         // What keeps a claim from one site is its sidecar or its guard. The status may have told of that already.
         Check::Claim

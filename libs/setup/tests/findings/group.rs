@@ -273,6 +273,40 @@ fn a_sidecar_that_is_down_is_an_error() {
     }
 }
 
+/// Replication that has stopped is an error at a candidate; at another site, and while it only starts, it is a warning.
+#[test]
+fn a_stopped_candidate_is_an_error() {
+    for (role, reason, severity) in [
+        ("PrimaryCandidate", "MutationFailed", Severity::Error),
+        ("PrimaryCandidate", "SourceMismatch", Severity::Warning),
+        ("ReadOnly", "MutationFailed", Severity::Warning),
+    ] {
+        let mut group = group(|stored| {
+            stored["status"]["sites"][1]["sourceConvergenceReason"] = json!(reason);
+            stored["status"]["sites"][1]["message"] = json!("its applier does not run");
+        });
+        group.spec.sites[1].role = serde_json::from_value(json!(role)).unwrap();
+        assert_eq!(
+            worst(&judge_group(&group, &sound(), now())),
+            Some(severity),
+            "{role} {reason}"
+        );
+    }
+}
+
+/// A performance schema that is off is mended in the server's file, which `prepare` cannot do.
+#[test]
+fn unseen_locks_are_mended_in_the_file() {
+    let mut objects = sound();
+    let finding = preflight::Finding::warns(Check::NotVisible, "its instrument wait/lock/metadata/sql/mdl is off");
+    objects.answer = Some(dry_run(finding));
+    let found = judge_group(&group(|_| {}), &objects, now());
+    assert!(
+        found[0].mend.as_ref().unwrap().contains("performance_schema = ON"),
+        "{found:#?}"
+    );
+}
+
 /// What passes by itself, like a write that is long under way, is no finding about the group.
 #[test]
 fn what_passes_by_itself_is_left_out() {
