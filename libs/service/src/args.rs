@@ -100,16 +100,30 @@ pub(crate) fn parse(
     purpose: &'static str,
     args: Vec<OsString>,
 ) -> Result<CommonArgs, clap::Error> {
-    let command = Command::new(name).version(version).about(purpose).after_help(
+    // The flags come first: they bring their own comment as the description.
+    let flags = CommonArgs::augment_args(Command::new(name));
+    let command = flags.version(version).about(purpose).after_help(
         "Every key of the configuration can be set in the file, as an environment variable \
          (mysql.connect-timeout is BLOODRAVEN_MYSQL__CONNECT_TIMEOUT) or by --set. The later of these wins.",
     );
-    CommonArgs::from_arg_matches(&CommonArgs::augment_args(command).try_get_matches_from(args)?)
+    CommonArgs::from_arg_matches(&command.try_get_matches_from(args)?)
 }
 
 fn key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().to_owned(), value.to_owned())),
         Some(_) | None => Err("KEY=VALUE is expected".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    /// The help begins with what the program is for.
+    #[test]
+    fn help_names_the_purpose() {
+        for flag in ["-h", "--help"] {
+            let help = super::parse("fencer", "1", "Fences a site", vec!["fencer".into(), flag.into()]).unwrap_err();
+            assert!(help.to_string().starts_with("Fences a site\n"), "{help}");
+        }
     }
 }

@@ -198,11 +198,13 @@ fn an_unreadable_file_is_named() {
         .unwrap_err()
         .to_string();
     assert!(broken.contains("TOML parse error at line 1"), "{broken}");
-    std::fs::write(&path, b"instance = \"B\xf6rse\"").unwrap();
-    let latin = loaded(&["--config", path.to_str().unwrap()], &[])
-        .unwrap_err()
-        .to_string();
-    assert!(latin.contains("fix: save it as UTF-8"), "{latin}");
+    for encoded in [&b"instance = \"B\xf6rse\""[..], b"\xff\xfea\0=\0x\0", b"a\0=\0x\0"] {
+        std::fs::write(&path, encoded).unwrap();
+        let told = loaded(&["--config", path.to_str().unwrap()], &[])
+            .unwrap_err()
+            .to_string();
+        assert!(told.contains("fix: save it as UTF-8"), "{told}");
+    }
 }
 
 /// The printed configuration shows each value with its origin, is TOML, and has no secret in it.

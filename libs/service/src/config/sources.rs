@@ -118,6 +118,10 @@ fn from_file(path: &Path, known: &Dict) -> Result<Vec<Setting>, ConfigErrors> {
             "correct the path given by --config or BLOODRAVEN_CONFIG",
         )
     })?;
+    // UTF-16 without a byte order mark is valid UTF-8 for as long as it has only ASCII.
+    if text.contains('\0') {
+        return Err(problem("it is UTF-16 text".to_owned(), "save it as UTF-8"));
+    }
     let dict: Dict = Toml::from_str(&text).map_err(|error| {
         problem(
             error.to_string().trim_end().replace('\n', "\n    "),
