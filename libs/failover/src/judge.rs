@@ -151,9 +151,10 @@ fn target_ready<'a>(
             .as_ref()
             .map(|error| format!(": {error}"))
             .unwrap_or_default();
-        let threads = (channel.io_running, channel.sql_running);
+        let [io, sql] =
+            [channel.io_running, channel.sql_running].map(|runs| if runs { "runs" } else { "does not run" });
         return Err(not_ready(format!(
-            "does not run both replication threads (IO, SQL) = {threads:?}{error}"
+            "does not run both replication threads (IO {io}, SQL {sql}){error}"
         )));
     }
     if channel.delay_seconds > 0 {

@@ -139,7 +139,7 @@ fn ready(group: &Group) -> Finding {
     }
     not(
         "TopologyPolled",
-        format!("\"{primary}\" takes writes; {} do not follow it yet", list(&behind)),
+        format!("\"{primary}\" takes writes; not following it yet: {}", list(&behind)),
     )
 }
 

@@ -11,6 +11,7 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Row, Value};
 
 use crate::connector::{ConnectError, Connector};
+use crate::error_text::error_text;
 use crate::login::{self, Attempt};
 use crate::options::MysqlOptions;
 use crate::worker::query;
@@ -111,7 +112,7 @@ fn failed(error: &mysql_async::Error, attempt: &Attempt) -> AdministratorError {
         mysql_async::Error::Driver(_)
         | mysql_async::Error::Io(_)
         | mysql_async::Error::Other(_)
-        | mysql_async::Error::Url(_) => AdministratorError::Silent(error.to_string()),
+        | mysql_async::Error::Url(_) => AdministratorError::Silent(error_text(error)),
     }
 }
 

@@ -9,6 +9,7 @@ use mysql_async::{ClientIdentity, Conn, OptsBuilder, SslOpts};
 use secrecy::ExposeSecret as _;
 use tokio::time::Instant;
 
+use crate::error_text::error_text;
 use crate::host::{Host, InvalidHost};
 use crate::login;
 use crate::options::{ClientTls, MysqlOptions};
@@ -43,7 +44,7 @@ pub(crate) enum ConnectError {
     #[error("no connection to {address} within {timeout:?}")]
     Timeout { address: String, timeout: Duration },
     /// The client failed, or the server refused it.
-    #[error("cannot connect to {address}: {source}")]
+    #[error("cannot connect to {address}: {}", error_text(source))]
     Client {
         address: String,
         source: mysql_async::Error,

@@ -38,6 +38,7 @@ mod blockers;
 mod channel_tls;
 mod connector;
 mod database;
+mod error_text;
 mod examine;
 mod guard;
 mod host;

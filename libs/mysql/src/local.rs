@@ -20,6 +20,7 @@ use secrecy::ExposeSecret as _;
 use tokio::sync::Mutex;
 
 use crate::connector::client_tls;
+use crate::error_text::error_text;
 use crate::guard::{self, EVENTS_ANEW, GUARD_LOCK, ServerClock};
 use crate::host::Host;
 use crate::login::{self, Attempt};
@@ -288,7 +289,7 @@ impl LocalServer {
                         detail: error.message,
                     })
                 }
-                Err(error) => Err(LocalError::Silent(error.to_string())),
+                Err(error) => Err(LocalError::Silent(error_text(&error))),
             }
         };
         match tokio::time::timeout(timeout, sent).await {
@@ -387,7 +388,7 @@ impl LocalServer {
         if let mysql_async::Error::Server(refusal) = error {
             return self.refused(&refusal, None);
         }
-        let detail = error.to_string();
+        let detail = error_text(&error);
         if nobody_listens && self.process.has_ended() {
             LocalError::Gone(detail)
         } else {

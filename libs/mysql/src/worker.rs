@@ -8,6 +8,7 @@ use mysql_async::{Conn, ServerError};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::connector::Connector;
+use crate::error_text::error_text;
 use crate::rows::Answer;
 use crate::settle::{SessionIdentity, kill_and_see_gone};
 use crate::statement::Statement;
@@ -164,7 +165,7 @@ async fn send(connection: &mut Conn, statement: &Statement, timeout: Duration) -
     match tokio::time::timeout(timeout, query(connection, statement.text())).await {
         Ok(Ok(rows)) => Ending::Answered(rows),
         Ok(Err(mysql_async::Error::Server(error))) if !ENDING_ERRORS.contains(&error.code) => Ending::Refused(error),
-        Ok(Err(error)) => Ending::Lost(error.to_string()),
+        Ok(Err(error)) => Ending::Lost(error_text(&error)),
         Err(_elapsed) => Ending::TimedOut,
     }
 }

@@ -105,7 +105,10 @@ async fn wait<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Cloc
                         method: Some(seen.engine.takeover_method()),
                     }));
                 }
-                None => format!("it is at {:?} of {offset}", seen.offset),
+                None => match seen.offset {
+                    Some(reached) => format!("it is at {reached} of {offset}"),
+                    None => format!("it tells no offset, and has to reach {offset}"),
+                },
             },
             Err(error @ (CacheError::Gone { .. } | CacheError::Silent { .. } | CacheError::Loading { .. })) => {
                 error.to_string()

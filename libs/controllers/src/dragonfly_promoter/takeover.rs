@@ -269,8 +269,12 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
         let known = self.ctx.memory.history(self.given.about.run_id);
         if lost_its_history(&master, &replica, known.as_ref(), self.given.command.source_offset) {
             return Some(format!(
-                "the cache of \"{}\" is not the server whose offset was captured: it is at {:?} of history {:?}",
-                source.site, master.offset, master.replication_id
+                "the cache of \"{}\" is not the server whose offset was captured: it is at offset {} of history {}",
+                source.site,
+                master
+                    .offset
+                    .map_or_else(|| "unknown".to_owned(), |offset| offset.to_string()),
+                master.replication_id.as_deref().unwrap_or("unknown")
             ));
         }
         None

@@ -105,6 +105,24 @@ fn a_refused_login_is_told_as_such() {
     assert!(!sidecar.problems(at(6)).contains(&refusal));
 }
 
+/// The self-test says in words why a server is being fenced, and of a server that is away only that.
+#[test]
+fn a_fence_is_told_in_words() {
+    let mut sidecar = holding();
+    sidecar.handle(at(20_000), looked(19_999, true, false));
+    let told = sidecar.problems(at(20_001)).join("; ");
+    assert!(
+        told.contains("being fenced: its write lease was not renewed in time"),
+        "{told}"
+    );
+    sidecar.handle(at(20_010), Event::Looked(at(20_005), Err(NoLook::Silent)));
+    let told = sidecar.problems(at(20_011)).join("; ");
+    assert!(
+        told.contains("the server beside the sidecar does not answer") && !told.contains("being fenced"),
+        "{told}"
+    );
+}
+
 /// A sidecar that has held an epoch keeps that on disk as a consent, and so makes no promise for an older one after a restart. X-LEASE-02
 #[test]
 fn what_was_held_is_kept() {

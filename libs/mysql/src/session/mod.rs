@@ -21,6 +21,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::connector::{Connector, SESSION_SETTINGS};
+use crate::error_text::error_text;
 use crate::host::{Host, InvalidHost};
 use crate::rows::{Answer, Malformation, column, only_row, parsed};
 use crate::settle::SessionIdentity;
@@ -81,7 +82,7 @@ impl MysqlSession {
             Ok(Err(error)) => {
                 return Err(DatabaseError::Unreachable {
                     site: site(),
-                    detail: error.to_string(),
+                    detail: error_text(&error),
                 });
             }
             Err(_elapsed) => {

@@ -317,7 +317,7 @@ impl Sidecar {
         work: &mut Vec<Work>,
     ) {
         self.under_way.look = false;
-        self.test.refusal = None;
+        self.test.failed_look = looked.as_ref().err().cloned();
         let input = match looked {
             Ok(look) => {
                 let was_gone = self
@@ -335,10 +335,7 @@ impl Sidecar {
             }
             Err(NoLook::Gone) => Input::Gone { sent },
             Err(NoLook::Silent) => Input::Silent { sent },
-            Err(NoLook::Refused(why)) => {
-                self.test.refusal = Some(why);
-                Input::Refused { sent }
-            }
+            Err(NoLook::Refused(_)) => Input::Refused { sent },
         };
         self.input(now, input, work);
     }
@@ -354,7 +351,7 @@ impl Sidecar {
         }
     }
 
-    /// Hands one input to the holder of the lease. A group without a lease is looked at only.
+    /// Gives one input to the holder of the lease. A group without a lease is looked at only.
     fn input(&mut self, now: MonotonicTime, input: Input, work: &mut Vec<Work>) {
         let enabled = self.told.as_ref().is_some_and(|told| told.enabled);
         let Some(holder) = &mut self.holder else { return };

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bloodraven_types::MonotonicTime;
 
-use crate::lease::{Holder, Lend, ServerState};
+use super::messages::NoLook;
+use crate::lease::{FenceCause, Holder, Lend, ServerState};
 
 /// How often the path is rehearsed once it is sound, and before.
 pub(super) const REHEARSE_EVERY: Duration = Duration::from_secs(30);
@@ -20,8 +21,8 @@ pub(super) struct SelfTest {
     pub(super) missing_privileges: Option<Vec<&'static str>>,
     /// Whether the guard's lock was held at the last attempt.
     pub(super) guard_held: bool,
-    /// How the server has refused the latest look: it answers, and an administrator who reads this can mend its account.
-    pub(super) refusal: Option<String>,
+    /// Why the latest look at the server has failed.
+    pub(super) failed_look: Option<NoLook>,
     /// The server was writable when it was first seen after its end: it does not boot read-only.
     pub(super) boots_writable: bool,
 }
@@ -54,12 +55,11 @@ impl SelfTest {
             problems.push(format!("no news of the lease for {:?}", now.since(since)));
         }
         match (holder.standing(), holder.lend(now)) {
-            (ServerState::Unseen | ServerState::Gone { .. }, _) => {
-                let silent = || "the server beside the sidecar does not answer".to_owned();
-                problems.push(self.refusal.clone().unwrap_or_else(silent));
-            }
+            (ServerState::Unseen | ServerState::Gone { .. }, _) => problems.push(self.why_unseen()),
+            // A fence of a server that is away goes on until the server is back.
+            (ServerState::Fencing(_), _) if self.failed_look.is_some() => problems.push(self.why_unseen()),
             (ServerState::Fencing(fencing), _) => {
-                problems.push(format!("the server is being fenced: {:?}", fencing.cause))
+                problems.push(format!("the server is being fenced: {}", in_words(&fencing.cause)));
             }
             (ServerState::ReadOnly { .. } | ServerState::Writable { .. }, Lend::Seconds(_)) if !self.guard_held => {
                 problems.push("the guard's lock is not held".to_owned());
@@ -67,5 +67,21 @@ impl SelfTest {
             (ServerState::ReadOnly { .. } | ServerState::Writable { .. }, Lend::Seconds(_) | Lend::Nothing) => {}
         }
         problems
+    }
+
+    /// A refusal is told in the server's words, so that an administrator can mend the account.
+    fn why_unseen(&self) -> String {
+        match &self.failed_look {
+            Some(NoLook::Refused(refusal)) => refusal.clone(),
+            Some(NoLook::Gone | NoLook::Silent) | None => "the server beside the sidecar does not answer".to_owned(),
+        }
+    }
+}
+
+fn in_words(cause: &FenceCause) -> &'static str {
+    match cause {
+        FenceCause::DeadlinePassed => "its write lease was not renewed in time",
+        FenceCause::NotOurs { .. } => "it does not hold the write lease",
+        FenceCause::NoCandidate => "its site is no PrimaryCandidate",
     }
 }
