@@ -12,6 +12,7 @@ use bloodraven_types::{Group, Outcome, SiteState};
 use mysql_async::prelude::Queryable as _;
 
 use crate::emergency::scene::{COPY, FIRST, SECOND, Scene, TestResult, is_writable, one_writer, outage_within, tell};
+use crate::support::eventually;
 
 /// What the outage may be, whatever becomes of the primary.
 const BOUND: Duration = Duration::from_secs(6);
@@ -85,11 +86,13 @@ async fn planned_failovers_keep_it_in_force() -> TestResult {
             println!("{} {}", phase.at.to_precise_string(), phase.phase);
         }
         scene.stack.wait_for_semi_sync().await?;
-        let waits = "SELECT @@GLOBAL.rpl_semi_sync_source_enabled";
-        for site in [FIRST, SECOND, COPY] {
-            let mut session = scene.stack.lab().mysql(site).await?;
-            let source: Option<bool> = session.query_first(waits).await?;
-            assert_eq!(source, Some(site == target), "{site} while {target} is primary");
+        assert!(waits_for_followers(&scene.stack, target).await?, "{target} is primary");
+        // The status lists a former primary as an acker throughout, so it does not tell when that server has become a follower.
+        for site in [FIRST, SECOND, COPY].into_iter().filter(|site| *site != target) {
+            eventually(&format!("{site} to wait for no follower"), RETURN, async || {
+                Ok((!waits_for_followers(&scene.stack, site).await?).then_some(()))
+            })
+            .await?;
         }
     }
     let (stack, report) = scene.judged(FIRST, &[SECOND, COPY]).await?;
@@ -98,6 +101,14 @@ async fn planned_failovers_keep_it_in_force() -> TestResult {
     outage_within(&report, PLANNED);
     stack.down().await?;
     Ok(())
+}
+
+async fn waits_for_followers(stack: &Stack, site: &str) -> TestResult<bool> {
+    let mut session = stack.lab().mysql(site).await?;
+    let waits: Option<bool> = session
+        .query_first("SELECT @@GLOBAL.rpl_semi_sync_source_enabled")
+        .await?;
+    Ok(waits.ok_or("the server gave no row")?)
 }
 
 /// The old primary follows again, or has transactions of its own that no client was told of.
