@@ -23,6 +23,8 @@ pub const CACHE_GATES: Duration = Duration::from_secs(40);
 pub const CACHE_REPLY: Duration = Duration::from_secs(12);
 /// A new request waits, unvalidated, for a failover recorded this recently elsewhere (PF-ADM-10).
 pub const UNSETTLED_AFTER_FAILOVER: Duration = Duration::from_secs(120);
+/// How far two machines' clocks may be apart: a look by another one's clock counts as later only beyond this.
+pub const CLOCKS_APART: Duration = Duration::from_secs(30);
 /// How much longer than the program that carries a step out the status writer waits before it ends that step by itself: that program knows
 /// better what happened, so it is given the time to say so. One bus hop and one statement timeout, rounded up.
 pub const RECORD_WRITER_GRACE: Duration = Duration::from_secs(3);

@@ -7,8 +7,6 @@
 //! The messages hold only what administrators and decisions need, never a lag or a time, so that the status of a group at rest is not
 //! written.
 
-use std::time::Duration;
-
 use bloodraven_types::group::{
     ClaimKind, Condition, DEGRADED_CONDITION, GroupStatus, READY_CONDITION, SiteSpec, SiteStatus, UnattributedFence,
 };
@@ -16,11 +14,9 @@ use bloodraven_types::words::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp};
 
 use crate::claim::{self, Claim};
+use crate::deadlines::CLOCKS_APART;
 use crate::step::{Step, Verdict, Write};
 use crate::{healing, roles};
-
-/// How far two machines' clocks may be apart: a look by another one's clock counts as later only beyond this.
-const CLOCKS_APART: Duration = Duration::from_secs(30);
 
 /// What is found of one condition.
 struct Finding {

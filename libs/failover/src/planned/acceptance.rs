@@ -5,6 +5,7 @@ use bloodraven_types::record::{Admission, DragonflySettings, PlannedFailover, Se
 use bloodraven_types::{Group, Phase, Reason, Revision, RunId, Timestamp};
 
 use super::refusal::Refusal;
+use crate::deadlines::CLOCKS_APART;
 use crate::{deadlines, history};
 
 /// The first record of a run: an id, the settings that bind it, and nothing owned.
@@ -76,9 +77,14 @@ pub(super) fn cooldown(group: &Group, now: Timestamp) -> Result<(), Refusal> {
     }
 }
 
-pub(super) fn cooldown_detail(group: &Group, until: Timestamp) -> String {
+pub(super) fn cooldown_detail(group: &Group, until: Timestamp, now: Timestamp) -> String {
+    let cooldown = group.spec.failover_cooldown;
+    let detail = format!("a failover was recorded within failoverCooldown ({cooldown}); it is over at {until}");
+    if until.since(now).saturating_sub(cooldown.get()) <= CLOCKS_APART {
+        return detail;
+    }
+    // Failovers are ordered by their time, so a run that began before the record's time could not be recorded (PF-PUB-03).
     format!(
-        "a failover was recorded within failoverCooldown ({}); it is over at {until}",
-        group.spec.failover_cooldown
+        "{detail}. The record's time is in the future, so a controller's clock is or was wrong: see k8s/runbook.md#a-clock-was-wrong"
     )
 }

@@ -167,13 +167,13 @@ fn refuse(group: &Group, run: &PlannedFailover, refusal: Refusal, now: Timestamp
             now,
         )),
         Refusal::Cooldown { until } => {
-            let detail = acceptance::cooldown_detail(group, until);
+            let detail = acceptance::cooldown_detail(group, until, now);
             let may_defer = run.admission.validation_time.is_none()
                 && group.annotation(annotation::PLANNED_FAILOVER).is_some()
                 && group.spec.planned_failover.on_cooldown == OnCooldown::Defer;
             if may_defer {
                 // It waited before its first validation and still has its annotation (PF-ADM-06).
-                return Verdict::Write(Deferral::of_cooldown(group, until).step(group, run.clone()));
+                return Verdict::Write(Deferral::of_cooldown(group, until, now).step(group, run.clone()));
             }
             Verdict::Write(ending::not_started(
                 group,

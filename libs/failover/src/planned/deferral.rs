@@ -32,11 +32,11 @@ impl Deferral {
         })
     }
 
-    pub(super) fn of_cooldown(group: &Group, until: Timestamp) -> Self {
+    pub(super) fn of_cooldown(group: &Group, until: Timestamp, now: Timestamp) -> Self {
         Self {
             reason: DeferReason::CooldownActive,
             until,
-            detail: acceptance::cooldown_detail(group, until),
+            detail: acceptance::cooldown_detail(group, until, now),
         }
     }
 
@@ -103,7 +103,7 @@ fn attempt(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
     }
     match acceptance::cooldown(group, now) {
         Err(Refusal::Cooldown { until }) if group.spec.planned_failover.on_cooldown == OnCooldown::Defer => {
-            defer_on(group, run, Deferral::of_cooldown(group, until))
+            defer_on(group, run, Deferral::of_cooldown(group, until, now))
         }
         // Every other refusal is the validation's to give, in Admitting.
         Ok(()) | Err(_) => resume(group, run, now),

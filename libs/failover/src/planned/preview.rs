@@ -29,25 +29,25 @@ pub fn preview(group: &Group, request: &PlannedFailoverRequest, now: Timestamp) 
         return blocks(problem.to_string());
     }
     if let Some(refusal) = request::request_only(group, request) {
-        return blocks(told(group, refusal));
+        return blocks(told(group, refusal, now));
     }
     if let Settlement::Unsettled { detail } = settlement(group, None, now) {
         return blocks(format!("{}: {detail}", WaitReason::AuthorityUnsettled));
     }
     match validate(group, &request.target, now) {
         Ok(()) => None,
-        Err(refusal) => blocks(told(group, refusal)),
+        Err(refusal) => blocks(told(group, refusal, now)),
     }
 }
 
-fn told(group: &Group, refusal: Refusal) -> String {
+fn told(group: &Group, refusal: Refusal, now: Timestamp) -> String {
     match refusal {
         Refusal::Reject { reason, detail } => format!("{reason}: {detail}"),
         Refusal::Cooldown { until } => {
             format!(
                 "{}: {}",
                 Reason::CooldownActive,
-                acceptance::cooldown_detail(group, until)
+                acceptance::cooldown_detail(group, until, now)
             )
         }
         Refusal::Hold { until, detail } => format!("DeploymentHold: {detail}, until {until} unless it is renewed"),

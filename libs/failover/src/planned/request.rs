@@ -338,10 +338,10 @@ fn refused(
         Refusal::Wait { reason, detail } => admit_waiting(group, run_id, request, reason, detail, now),
         Refusal::Cooldown { until } => match group.spec.planned_failover.on_cooldown {
             OnCooldown::Reject => {
-                let detail = cooldown_detail(group, until);
+                let detail = cooldown_detail(group, until, now);
                 not_started(group, run_id, request, Reason::CooldownActive, &detail, now)
             }
-            OnCooldown::Defer => deferred(group, run_id, request, Deferral::of_cooldown(group, until), now),
+            OnCooldown::Defer => deferred(group, run_id, request, Deferral::of_cooldown(group, until, now), now),
         },
         Refusal::Hold { until, detail } => {
             let reason = DeferReason::DeploymentHold;

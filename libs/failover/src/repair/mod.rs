@@ -166,7 +166,7 @@ fn no_primary(group: &Group, seen: &Seen<'_>, now: Timestamp) -> Wanted {
     };
     // A claim of our own is left from a try whose beginning we could not see: it goes on.
     let own = claim::holder(group) != Claim::Free;
-    match reassert::not_before(group) {
+    match reassert::not_before(group, now) {
         Some(until) if now < until && !own => Wanted::ReassertLater { named, until },
         Some(_) | None => Wanted::Reassert(named),
     }

@@ -161,8 +161,13 @@ fn followed(group: &Group) -> Option<Named> {
 }
 
 /// When the next re-assert may begin, by the last one's intent. It moves no role, so no cooldown keeps a group without a writer for it.
-pub fn not_before(group: &Group) -> Option<Timestamp> {
-    let last = group.status.reassert.as_deref()?;
+pub fn not_before(group: &Group, now: Timestamp) -> Option<Timestamp> {
+    // An intent that a wrong clock has dated ahead would keep the group without a writer for as long as that clock was wrong by.
+    let last = group
+        .status
+        .reassert
+        .as_deref()
+        .filter(|last| last.time.since(now) <= BACK_OFF)?;
     Some(last.time.after(BACK_OFF.min(group.spec.failover_cooldown.get())))
 }
 

@@ -237,6 +237,19 @@ fn a_cooldown_rejects() {
     }
 }
 
+/// A refusal for a record whose time is in the future names the clock as the cause, and no other refusal does. spec: PF-ADM-05
+#[test]
+fn a_record_from_the_future_names_the_clock() {
+    for (seconds, is_named) in [(600, true), (1, false), (-100, false)] {
+        let mut world = World::orders();
+        groups::failed_over(&mut world.group, IAD, seconds);
+        world.annotate(PDX);
+        assert_eq!(world.ending(), not_started(Reason::CooldownActive));
+        let message = &world.group.run().unwrap().message;
+        assert_eq!(message.contains("#a-clock-was-wrong"), is_named, "{message}");
+    }
+}
+
 /// Under Defer the request waits for the cooldown's end and then has two minutes of its own. spec: PF-ADM-05, PF-OBS-03
 #[test]
 fn a_cooldown_defers() {

@@ -321,7 +321,7 @@ fn no_answers_open_it_wrongly() {
 #[test]
 fn no_cooldown_keeps_a_group_without_its_writer() {
     let mut group = groups::orders();
-    assert_eq!(not_before(&group), None);
+    assert_eq!(not_before(&group, at(10)), None);
     for state in [StepState::Intended, StepState::Applied] {
         group.status.reassert = Some(Box::new(bloodraven_types::Reassert {
             site: site(IAD),
@@ -330,7 +330,8 @@ fn no_cooldown_keeps_a_group_without_its_writer() {
             time: at(7),
             state,
         }));
-        assert_eq!(not_before(&group), Some(at(17)));
+        assert_eq!(not_before(&group, at(10)), Some(at(17)));
+        assert_eq!(not_before(&group, at(-600)), None, "the clock was set back");
     }
     groups::spec_of(&mut group, IAD).role = SiteRole::DisasterRecovery;
     assert_eq!(named(&group, Some(&lease_of(IAD, LeaseState::Held))), None);
