@@ -141,6 +141,7 @@ async fn home(group: &ComposeGroup<'_>, scenario: &Scenario) -> anyhow::Result<(
     start_servers(group)?;
     group.set_durability(scenario.durability).await?;
     group.all_follow(&SITES).await?;
+    group.correct_failover_time().await?;
     let site = group.object.read().await?.status.active_site;
     if site.context("the group has no primary")?.as_str() != FIRST {
         let run = group.planned_failover(FIRST).await?;

@@ -118,7 +118,12 @@ fn side_by_side(
 /// machine alone.
 fn playing_order(scenarios: &[Scenario]) -> Vec<(usize, &Scenario)> {
     let mut order: Vec<(usize, &Scenario)> = scenarios.iter().enumerate().collect();
-    order.sort_by_key(|(_, scenario)| (scenario.takes_the_machine(), Reverse(scenario.longest_fault())));
+    order.sort_by_key(|(_, scenario)| {
+        (
+            scenario.takes_the_machine(),
+            Reverse((scenario.is_long(), scenario.longest_fault())),
+        )
+    });
     order
 }
 
@@ -155,6 +160,7 @@ fn chosen(workspace: &Workspace, options: &Chaos) -> anyhow::Result<Vec<Scenario
     }
     let of_commit = || commit_number(workspace.root()).unwrap_or_default() % Chaos::PARTS + 1;
     let part = options.part.unwrap_or_else(of_commit);
+    scenarios.retain(|scenario| options.all || !scenario.is_long());
     // Neighbours are alike: a part takes one here and there.
     let numbered = scenarios.into_iter().zip(0_u64..);
     Ok(numbered

@@ -11,11 +11,11 @@ use anyhow::{Context, bail};
 use bloodraven_lab::{LocalServer, kubectl};
 use bloodraven_ledger::Report;
 use bloodraven_stack::{Asked, GroupObject};
-use bloodraven_types::annotation::{PLANNED_FAILOVER, RECLONE_SITE};
+use bloodraven_types::annotation::{LAST_FAILOVER, PLANNED_FAILOVER, RECLONE_SITE};
 use bloodraven_types::group::{READY_CONDITION, SiteStatus};
 use bloodraven_types::names::sidecar_certificate;
 use bloodraven_types::words::{ConvergenceState, Durability, EmergencyOutcome};
-use bloodraven_types::{Group, GroupKey, PlannedFailover, RunId, SiteState};
+use bloodraven_types::{Group, GroupKey, PlannedFailover, RunId, SiteState, Timestamp};
 use k8s_openapi::api::core::v1::Event;
 use kube::api::ListParams;
 use kube::{Api, Client};
@@ -171,6 +171,19 @@ impl<'a> ComposeGroup<'a> {
     pub fn patch(&self, spec: &Value) -> anyhow::Result<()> {
         let patch = json!({ "spec": spec }).to_string();
         self.kubectl(&["patch", "mysqlfailovergroup", GROUP, "--type=merge", "--patch", &patch])
+    }
+
+    /// Does what the runbook says of a failover that a wrong clock has dated ahead: until then planned failovers are refused.
+    pub(crate) async fn correct_failover_time(&self) -> anyhow::Result<()> {
+        let last = self.object.read().await?.status.last_failover;
+        let now = Timestamp::new(crate::observer::now()).whole_seconds();
+        if last.is_none_or(|last| last.time <= now) {
+            return Ok(());
+        }
+        println!("the latest failover is dated ahead, and is corrected as the runbook says");
+        self.kubectl(&["annotate", "mysqlfailovergroup", GROUP, &format!("{LAST_FAILOVER}-")])?;
+        let patch = format!("--patch={}", json!({ "status": { "lastFailover": { "time": now } } }));
+        self.kubectl(&["patch", "mfg", GROUP, "--subresource=status", "--type=merge", &patch])
     }
 
     /// Makes the group promise this, and waits until it does.

@@ -246,6 +246,11 @@ impl Scenario {
         faults.any(|fault| matches!(fault, Fault::StressChaos(_)))
     }
 
+    /// Whether it takes five minutes or more, which the smoke set has no room for.
+    pub(crate) fn is_long(&self) -> bool {
+        self.during == During::Failovers(24) || self.longest_fault() >= Duration::from_secs(300)
+    }
+
     /// How long its longest fault lasts.
     pub(crate) fn longest_fault(&self) -> Duration {
         let durations = self.objects.iter().flat_map(|object| object.lasts_for(self.shape));
