@@ -275,14 +275,18 @@ mod tests {
     use crate::SCENARIOS;
     use crate::scenario::Scenario;
 
-    /// The fault of five minutes begins first wherever it stands, and a busy machine comes last.
+    /// The two long scenarios begin first wherever they stand, and a busy machine comes last.
     #[test]
     fn long_faults_begin_first() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let mut scenarios = Scenario::read_folder(&root.join(SCENARIOS)).unwrap();
         scenarios.reverse();
         let order = playing_order(&scenarios);
-        assert_eq!(order[0].1.longest_fault().as_secs(), 300);
+        assert_eq!(
+            [&order[0].1.name, &order[1].1.name],
+            ["api-server-away", "far-replicas"]
+        );
+        assert!(!order[2].1.is_long());
         assert!(order.last().unwrap().1.takes_the_machine());
     }
 }

@@ -13,14 +13,16 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{CONTENT_TYPE, DATE};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use jiff::fmt::rfc2822::DateTimePrinter;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
+use crate::clock::wall;
 use crate::health::{Failing, Health};
 use crate::listen;
 use crate::metrics::MetricsHandle;
@@ -109,7 +111,14 @@ fn report(what: &str, failing: Vec<Failing>) -> Response {
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     };
-    (status, Json(json!({ what: failing.is_empty(), "failing": failing }))).into_response()
+    // hyper keeps its own date until a clock that was set back has passed it again, and so would show a wrong clock after its correction.
+    let date = DateTimePrinter::new().timestamp_to_rfc9110_string(&wall()).ok();
+    (
+        status,
+        date.map(|date| [(DATE, date)]),
+        Json(json!({ what: failing.is_empty(), "failing": failing })),
+    )
+        .into_response()
 }
 
 async fn render_metrics(State(endpoints): State<Endpoints>) -> Response {

@@ -55,7 +55,7 @@ pub(crate) fn log_time() -> String {
 }
 
 #[expect(clippy::disallowed_methods, reason = "the one reader of the wall clock")]
-fn wall() -> jiff::Timestamp {
+pub(crate) fn wall() -> jiff::Timestamp {
     jiff::Timestamp::now()
 }
 

@@ -16,8 +16,6 @@ const PATIENCE: Duration = Duration::from_secs(8);
 const HEALTH: &str = "http://127.0.0.1:8080/livez";
 /// Pause between two looks.
 const INTERVAL: Duration = Duration::from_millis(200);
-/// For how many seconds an answer's date has to have stood still.
-const STOOD_STILL: i64 = 3;
 /// How far a clock may be from where it is meant to be.
 const NEAR: i64 = 5;
 
@@ -89,9 +87,7 @@ impl Wrong<'_> {
         let began = Instant::now();
         loop {
             let ahead = time(&container)? - now().as_second();
-            // A program's answers keep their date until a clock that was stepped back has passed it again.
-            let stands_still = !service.starts_with("mysql-") && self.ahead < 0 && ahead <= -STOOD_STILL;
-            if stands_still || (ahead - self.ahead).abs() <= NEAR {
+            if (ahead - self.ahead).abs() <= NEAR {
                 return Ok(());
             }
             if began.elapsed() > PATIENCE {
