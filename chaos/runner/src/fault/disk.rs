@@ -24,8 +24,8 @@ const BLOCK: i64 = 4096;
 const LEFT: u64 = 1 << 20;
 /// How long writes come through between two stops.
 const BREATH: Duration = Duration::from_millis(10);
-/// How often a stop may be missed before the disk counts as quick.
-const LOOKS: usize = 5;
+/// How long the probe writes until one write has to have waited.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn prepare(project: &Project, pods: &Pods, chaos: &IoChaos) -> anyhow::Result<Box<dyn Breakage>> {
     let pods = pods.select(&chaos.selector, chaos.mode)?;
@@ -120,7 +120,9 @@ impl Breakage for Slow {
     fn prove(&mut self) -> anyhow::Result<()> {
         let path = self.folder.join("chaos-slow");
         let mut longest = Duration::ZERO;
-        for _ in 0..LOOKS {
+        // A few writes in a row may all come before the first stop, or between two.
+        let deadline = Instant::now() + PROOF_TIMEOUT;
+        while longest < self.delay / 2 && Instant::now() < deadline {
             let began = Instant::now();
             let written = File::create(&path).and_then(|mut file| {
                 file.write_all(b"x")?;
