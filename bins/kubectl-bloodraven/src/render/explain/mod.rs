@@ -246,7 +246,13 @@ fn of_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) -> Strin
     if let (Some(result), Some(target)) = (&run.result, &run.target_site) {
         let state = format!("{lost}; {target} was promoted {}", ago(result.completion_time, now));
         let next = format!("find out why {source} was lost: {}", Section::FailedOver.link());
-        return block(&state, "the role has moved", run.left_behind.as_deref(), &next);
+        let why = if run.source_site == run.target_site {
+            "the same site was opened again"
+        } else {
+            "the role has moved"
+        };
+        let detail = run.left_behind.as_ref().map(|set| format!("left behind: {set}"));
+        return block(&state, why, detail.as_deref(), &next);
     }
     let Some(reason) = run.wait_reason else {
         let Explanation { why, next } = of_emergency_phase(run.phase);

@@ -211,3 +211,15 @@ fn a_shared_message_is_told_once() {
     let told = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
     assert!(told.contains("Sites pdx, ord: no route"), "{told}");
 }
+
+/// An emergency that has opened the lost site again has moved no role.
+#[test]
+fn a_reopened_site_is_no_move() {
+    let end = "2026-04-20T14:39:00Z";
+    let emergency = json!({
+        "runID": crate::fixture::RUN, "revision": 9, "epoch": 2, "phase": "Ended", "cause": "NoWriter",
+        "sourceSite": "iad", "targetSite": "iad", "startTime": end, "result": { "outcome": "Promoted", "completionTime": end },
+    });
+    let told = explain(&Fixture::idle().status("emergency", emergency).group(), None, now());
+    assert!(told.contains("the same site was opened again"), "{told}");
+}
