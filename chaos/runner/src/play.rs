@@ -141,7 +141,10 @@ async fn home(group: &ComposeGroup<'_>, scenario: &Scenario) -> anyhow::Result<(
     start_servers(group)?;
     group.set_durability(scenario.durability).await?;
     group.all_follow(&SITES).await?;
-    group.correct_failover_time().await?;
+    // Only the group of such scenarios has had wrong clocks. In any other, a record that is dated ahead is a fault to be seen.
+    if scenario.needs_hardware() {
+        group.correct_failover_time().await?;
+    }
     let site = group.object.read().await?.status.active_site;
     if site.context("the group has no primary")?.as_str() != FIRST {
         let run = group.planned_failover(FIRST).await?;
