@@ -1,5 +1,5 @@
 # The role is moved there and back 24 times while what iad sends takes half a second longer: whenever it goes away from there, the replicas are
-# behind, and what clients were told has to reach the target first. A target that lacks some of it does not show each time.
+# behind, and what clients were told has to reach the target first.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:

@@ -14,6 +14,8 @@ pub enum During {
     /// Nothing.
     #[default]
     Rest,
+    /// Nothing yet. An administrator asks for a planned failover once the fault is there.
+    BeforePlannedFailover,
     /// An administrator has just asked for a planned failover.
     PlannedFailover,
     /// The record of a planned failover is in this phase.
@@ -31,8 +33,9 @@ pub enum During {
 }
 
 /// `Deferred` and `Detected` are left out: in them a run owns nothing and no program works for it, as at rest.
-const WORDS: [(&str, During); 22] = [
+const WORDS: [(&str, During); 23] = [
     ("rest", During::Rest),
+    ("before-planned-failover", During::BeforePlannedFailover),
     ("planned-failover", During::PlannedFailover),
     ("admitting", During::PlannedPhase(Phase::Admitting)),
     ("fencing", During::PlannedPhase(Phase::Fencing)),

@@ -109,7 +109,7 @@ impl<'a> Scene<'a> {
         let first = self.prepare(&pods, objects.iter().map(|(_, object)| *object))?;
         let load = Running::start(self.group, FIRST, self.scenario.load).await;
         let mut load = load.with_context(|| format!("the load {}", self.scenario.load))?;
-        let Some(asked) = self.moment().await? else {
+        let Some(mut asked) = self.moment().await? else {
             // It has failed without any fault.
             return Ok(());
         };
@@ -124,19 +124,7 @@ impl<'a> Scene<'a> {
             bail!("the load {} was over when the fault came", self.scenario.load);
         }
         self.prove()?;
-        for to in [SECOND, FIRST]
-            .into_iter()
-            .cycle()
-            .take(self.scenario.during.failovers())
-        {
-            match self.group.planned_failover(to).await {
-                Ok(run) => self.note(&run, Some(Outcome::Succeeded)),
-                Err(error) => {
-                    self.failures.push(format!("{DOES_NOT_END}: {error:#}"));
-                    break;
-                }
-            }
-        }
+        asked.extend(self.fail_over_under_faults().await?);
         self.last(&pods, (broken, later)).await?;
         load.end().await?;
         for asked in &asked {

@@ -3,11 +3,11 @@
 use anyhow::bail;
 use bloodraven_stack::Asked;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
-use bloodraven_types::words::{EmergencyPhase, Phase};
+use bloodraven_types::words::{EmergencyPhase, Outcome, Phase};
 use bloodraven_types::{Group, PlannedFailover, RunId};
 use mysql_async::prelude::Queryable as _;
 
-use super::{FIRST, MOMENT, PATIENCE, REJECTED, SECOND, Scene, told};
+use super::{DOES_NOT_END, FIRST, MOMENT, PATIENCE, REJECTED, SECOND, Scene, told};
 use crate::clients::{DATABASE, TABLE};
 use crate::playground::docker;
 use crate::scenario::During;
@@ -17,7 +17,7 @@ impl Scene<'_> {
     /// Brings the group to where the fault is to meet it; none when it does not come there, although nothing is broken yet.
     pub(super) async fn moment(&mut self) -> anyhow::Result<Option<Vec<Asked>>> {
         match self.scenario.during {
-            During::Rest | During::Failovers(_) => Ok(Some(Vec::new())),
+            During::Rest | During::BeforePlannedFailover | During::Failovers(_) => Ok(Some(Vec::new())),
             During::PlannedFailover => Ok(Some(vec![self.ask(SECOND).await?])),
             During::PlannedPhase(phase) => self.hold_run(phase).await,
             During::EmergencyPhase(phase) => self.hold_emergency(phase).await,
@@ -39,6 +39,25 @@ impl Scene<'_> {
                 Ok(self.reaches("an emergency", begun).await.map(|_| Vec::new()))
             }
         }
+    }
+
+    /// Asks for the planned failovers that begin when the faults are there. Gives the one that is still under way.
+    pub(super) async fn fail_over_under_faults(&mut self) -> anyhow::Result<Option<Asked>> {
+        if self.scenario.during == During::BeforePlannedFailover {
+            // Its end may need the end of the faults, so the caller waits for it after that.
+            return self.ask(SECOND).await.map(Some);
+        }
+        let targets = [SECOND, FIRST].into_iter().cycle();
+        for to in targets.take(self.scenario.during.failovers()) {
+            match self.group.planned_failover(to).await {
+                Ok(run) => self.note(&run, Some(Outcome::Succeeded)),
+                Err(error) => {
+                    self.failures.push(format!("{DOES_NOT_END}: {error:#}"));
+                    break;
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Waits until the group is so. Nothing is broken yet, so that it has no excuse for not coming there.

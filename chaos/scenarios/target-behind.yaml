@@ -1,0 +1,22 @@
+# The target's link falls silent before a planned failover is asked for. The target does not know it yet and passes for a working replica, but
+# lacks every write since then. The run has to wait until the link is back and those writes have arrived.
+apiVersion: chaos-mesh.org/v1alpha1
+kind: NetworkChaos
+metadata:
+  name: target
+  annotations:
+    chaos.bloodraven.shipstream.io/breaks: the primary's link to the site that is to take over
+    chaos.bloodraven.shipstream.io/overlap: 0s
+    chaos.bloodraven.shipstream.io/gone: "0"
+    chaos.bloodraven.shipstream.io/stolen: "0"
+    chaos.bloodraven.shipstream.io/without-a-writer: 25s
+    chaos.bloodraven.shipstream.io/during: before-planned-failover
+    chaos.bloodraven.shipstream.io/runs-end: Succeeded
+    chaos.bloodraven.shipstream.io/durability: Async
+spec:
+  action: partition
+  mode: all
+  selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: mysql, shipstream.io/role: primary } }
+  direction: both
+  target: { mode: all, selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: mysql, shipstream.io/site: pdx } } }
+  duration: 10s
