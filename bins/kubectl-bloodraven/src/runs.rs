@@ -27,7 +27,7 @@ pub(crate) async fn run(cluster: &Cluster, options: &Runs) -> anyhow::Result<u8>
     let connection = connect(bus).await?;
     let started = Instant::now();
     // The connection is made in the background, so the first look comes too early.
-    while !connection.answers_within(ANSWER_BUDGET).await {
+    while !connection.is_connected() {
         if started.elapsed() > ANSWER_BUDGET {
             // Programs have this flag as a key of their configuration.
             let problem = connection

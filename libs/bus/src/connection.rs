@@ -14,7 +14,7 @@ use tracing::{info, warn};
 
 use crate::error::{Error, Result};
 
-/// A peer that is gone is noticed after two of these; TCP itself would take minutes.
+/// A peer that is gone is noticed after three of these; TCP itself would take minutes.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// How long one server may take to accept a connection before the next one is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -71,15 +71,10 @@ impl fmt::Debug for BusOptions {
 }
 
 impl Connection {
-    /// Whether a server answers right now, as the client sees it.
+    /// Whether a server answers. The client pings a silent server, and gives it up after six seconds without an answer. Readiness goes by
+    /// this, and not by what JetStream says of itself: a failover needs no stream (report B53).
     pub fn is_connected(&self) -> bool {
         self.client.connection_state() == async_nats::connection::State::Connected
-    }
-
-    /// Asks the server for a round trip; false when there is none within `limit`. This, and no server's opinion of
-    /// itself, is what readiness goes by (report B53).
-    pub async fn answers_within(&self, limit: Duration) -> bool {
-        self.is_connected() && matches!(tokio::time::timeout(limit, self.client.flush()).await, Ok(Ok(())))
     }
 
     /// Why the bus cannot be used, and what to do, as far as it can be seen from here; nothing when no reason shows.

@@ -12,7 +12,7 @@ use bloodraven_messages::latest::{Message, SubjectFilter};
 use bloodraven_ports::Bus as _;
 use bloodraven_types::Fact;
 use bloodraven_types::fact::Lagging;
-use common::{command, connection, options, run_of, speaker, until_consumer, until_ok};
+use common::{command, connection, options, run_of, speaker, until, until_consumer, until_ok};
 use tokio::time::{Instant, timeout};
 
 async fn kept(connection: &Connection, group: &str) -> Vec<Message> {
@@ -128,6 +128,23 @@ async fn nobody_waits_for_a_stream_without_leader() {
         timeout(Duration::from_secs(1), inbox.next()).await.is_err(),
         "handled twice"
     );
+}
+
+/// Servers that stand still keep their sockets open, and still do not count as answering until they go on. report: B53
+#[tokio::test(flavor = "multi_thread")]
+async fn frozen_servers_do_not_count_as_connected() {
+    let lab = common::lab("bus-frozen").await;
+    let connection = connection(&lab, "fencer").await;
+    until("connected", || connection.is_connected()).await;
+    let all = [1, 2, 3].map(ProcessName::Nats);
+    for server in &all {
+        lab.pause(server).await.unwrap();
+    }
+    until("the silence is noticed", || !connection.is_connected()).await;
+    for server in &all {
+        lab.resume(server).await.unwrap();
+    }
+    until("connected again", || connection.is_connected()).await;
 }
 
 /// Every server is killed and started again: the connection, the subscriptions and the consumer are back, and what was

@@ -204,5 +204,4 @@ async fn a_replaced_password_is_used_by_the_next_connection() {
     until("the server ends the connection", || !connection.is_connected()).await;
     *current.lock().unwrap() = "another one".to_owned();
     until("connected again", || connection.is_connected()).await;
-    assert!(connection.answers_within(Duration::from_secs(10)).await);
 }

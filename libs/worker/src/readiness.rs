@@ -5,19 +5,19 @@ use std::time::Duration;
 use bloodraven_bus::Connection;
 use bloodraven_service::ReadinessCheck;
 
-/// How often readiness asks the bus for a round trip, and how long that may take.
+/// How often readiness looks at the connection.
 const BUS_CHECK: Duration = Duration::from_secs(2);
-/// How soon it asks again when there was none: a process that has just started is connected within milliseconds, and
+/// How soon it looks again when there was none: a process that has just started is connected within milliseconds, and
 /// its restart should not last longer than it has to.
 const BUS_RETRY: Duration = Duration::from_millis(50);
 /// After how many attempts without an answer the reason is looked for.
 const LOOK_INTO_SILENCE: u32 = 40;
 
-/// Keeps the check true to a round trip on the bus, for as long as it is polled.
+/// Keeps the check true to the connection, for as long as it is polled.
 pub(crate) async fn follow_bus(connection: &Connection, ready: &ReadinessCheck) {
     let (mut told, mut silent): (Option<String>, u32) = (None, 0);
     loop {
-        let answers = connection.answers_within(BUS_CHECK).await;
+        let answers = connection.is_connected();
         silent = if answers { 0 } else { silent.saturating_add(1) };
         // Name servers are not asked at each attempt, and not about a connection that is only being made.
         if answers || silent % LOOK_INTO_SILENCE == 0 {
