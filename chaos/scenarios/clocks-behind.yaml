@@ -9,6 +9,7 @@ metadata:
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
     chaos.bloodraven.shipstream.io/without-a-writer: 30s
+    chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 5s
     chaos.bloodraven.shipstream.io/during: rest, planned-failover, emergency
 spec:
   mode: all

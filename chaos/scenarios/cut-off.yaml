@@ -12,7 +12,8 @@ metadata:
     chaos.bloodraven.shipstream.io/without-a-writer: 18s
     chaos.bloodraven.shipstream.io/subsets: "true"
     chaos.bloodraven.shipstream.io/loads: none, backup-lock, long-write, online-alter, read-lock, prepared-xa, no-connections, no-sidecar, new-certificates
-    chaos.bloodraven.shipstream.io/shapes: as-written, reset, one-way-to, one-way-from
+    chaos.bloodraven.shipstream.io/shapes: as-written, reset, one-way-to, one-way-from, reset-to, reset-from
+    chaos.bloodraven.shipstream.io/harmless: controllers, nats, ord; api-server, nats; nats, pdx, ord
 spec:
   action: partition
   mode: all

@@ -1,4 +1,4 @@
-# Everything loses power at the same moment: sites, caches, controllers, NATS and the control plane. ord stays away for longer.
+# Everything loses power within moments: sites, caches, controllers, NATS and the control plane. ord stays away for longer.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

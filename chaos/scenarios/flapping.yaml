@@ -8,7 +8,8 @@ metadata:
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
-    chaos.bloodraven.shipstream.io/without-a-writer: 25s
+    chaos.bloodraven.shipstream.io/without-a-writer: 5s
+    chaos.bloodraven.shipstream.io/primary-stays: "true"
     chaos.bloodraven.shipstream.io/shapes: as-written, reset
 spec:
   action: partition

@@ -1,5 +1,5 @@
 # The NATS server that leads the runs' messages is gone for a while, or stands still. On a cluster it is any of the three.
-# report: B54
+# It stays away for longer than clients may wait. report: B54
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:
@@ -9,7 +9,7 @@ metadata:
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
-    chaos.bloodraven.shipstream.io/without-a-writer: 25s
+    chaos.bloodraven.shipstream.io/without-a-writer: 15s
     chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 5s
     chaos.bloodraven.shipstream.io/runs-end: Succeeded
     chaos.bloodraven.shipstream.io/during: planned-failover, fencing, promoting, rest, emergency
@@ -19,4 +19,4 @@ spec:
   action: pod-failure
   mode: one
   selector: { labelSelectors: { app.kubernetes.io/component: nats } }
-  duration: 15s
+  duration: 20s

@@ -25,6 +25,11 @@ const TAKEN: &str = "the certificate of the sidecars' connections was replaced";
 /// The file with the authorities that a program trusts.
 const AUTHORITY: &str = "ca.crt";
 
+/// A program has kept its old files. That is its fault, and none of the suite.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} does not take its certificates over")]
+pub(crate) struct NotReloaded(String);
+
 /// A program with a certificate.
 struct Holder {
     service: String,
@@ -115,7 +120,7 @@ impl Holder {
         let began = Instant::now();
         while self.taken(group)? <= before {
             if began.elapsed() > PATIENCE {
-                bail!("{} does not take its certificates over", self.service);
+                bail!(NotReloaded(self.service.clone()));
             }
             tokio::time::sleep(INTERVAL).await;
         }

@@ -7,6 +7,7 @@ use bloodraven_ledger::outage::Outage;
 use bloodraven_ledger::{MonotonicTime, Report, SurvivorReport};
 
 use crate::clients::{Judged, site_of};
+use crate::playground::Parted;
 
 /// Clients stop one after the other, so that a record always ends with a short time without a write.
 const ENDING_MS: f64 = 1_000.0;
@@ -20,6 +21,8 @@ pub(crate) struct Measured {
     pub(crate) stolen: u64,
     /// How many of both each site had acknowledged.
     pub(crate) lost: BTreeMap<String, u64>,
+    /// Writes that no site has and whose answer no client got: a lost primary may have committed them.
+    pub(crate) unanswered: u64,
     /// Times without a write of the Service's clients, the shortest first, and whether each has ended.
     pub(crate) outages_s: Vec<f64>,
     pub(crate) ended: bool,
@@ -48,10 +51,23 @@ impl Measured {
             gone: report.gone,
             stolen: report.stolen,
             lost: by_site(lost.map(|server| (server.name.as_str(), server.gone + server.stolen))),
+            unanswered: report.unknown.absent,
             outages_s: sorted_seconds(during().map(|outage| outage.ms)),
             ended: during().all(|outage| outage.ended || outage.ms < ENDING_MS),
             agrees: report.survivors.iter().all(SurvivorReport::agrees),
         }
+    }
+
+    /// The sites that report more transactions as theirs alone than the clients have lost, each in a sentence. Such a count would excuse
+    /// any loss.
+    pub(crate) fn overstated(&self, parted: &Parted) -> Vec<String> {
+        let (lost, unanswered) = (self.gone + self.stolen, self.unanswered);
+        let too_many = parted.iter().filter(|(_, alone)| **alone > lost + unanswered);
+        too_many
+            .map(|(site, alone)| {
+                format!("{site} reports {alone} transactions alone, where {lost} are lost and {unanswered} unanswered")
+            })
+            .collect()
     }
 
     /// The outage that `percent` % of them do not exceed.
@@ -81,4 +97,23 @@ fn read(text: &str) -> anyhow::Result<Report> {
     let mut values = serde_json::Deserializer::from_str(text).into_iter::<Report>();
     let report = values.next().context("the ledger says nothing")?;
     report.with_context(|| format!("reading the ledger's report: {text}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Measured, Parted};
+
+    /// A site may count the lost writes and those that were never answered, and no other. report: B70
+    #[test]
+    fn a_count_that_is_too_high_is_named() {
+        let seen = Measured {
+            gone: 3,
+            stolen: 2,
+            unanswered: 1,
+            ..Measured::default()
+        };
+        let said = |count| seen.overstated(&Parted::from([("iad".to_owned(), count)])).concat();
+        assert_eq!(said(6), "");
+        assert!(said(7).starts_with("iad reports 7 transactions"), "{}", said(7));
+    }
 }

@@ -32,6 +32,9 @@ pub(crate) struct Outcome {
     pub(crate) result: Result,
     /// How long it took, from a group that is whole to one that is whole again, with a second try where there was one.
     pub(crate) took_s: f64,
+    /// Why each try before this one showed nothing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) earlier_tries: Vec<String>,
     /// What was measured; absent when nothing was shown.
     #[serde(flatten)]
     pub(crate) verdict: Option<Verdict>,
@@ -259,6 +262,7 @@ impl Outcome {
             while_it: format!("{during}, load: {load}, {shape}, {durability}"),
             result: Result::Inconclusive(why),
             took_s: 0.0,
+            earlier_tries: Vec::new(),
             verdict: None,
             servers: Vec::new(),
             clients: Vec::new(),

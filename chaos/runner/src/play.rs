@@ -12,6 +12,7 @@ use bloodraven_ledger::MonotonicTime;
 use bloodraven_types::Group;
 use bloodraven_types::words::{EmergencyOutcome, Phase};
 
+use crate::certificates::NotReloaded;
 use crate::clients::Clients;
 use crate::fault;
 use crate::load;
@@ -19,7 +20,7 @@ use crate::measured::Measured;
 use crate::observer::{Observer, Seen};
 use crate::outcome::{Outcome, Verdict};
 use crate::playground::{ComposeGroup, Container, SITES, docker};
-use crate::scenario::Scenario;
+use crate::scenario::{Load, Scenario};
 use crate::scene::{FIRST, Scene, Window};
 
 /// What each site exchanges messages with, beside the others.
@@ -45,6 +46,11 @@ pub(crate) async fn play(group: &ComposeGroup<'_>, scenario: &Scenario, folder: 
     let begun = clients.now();
     let mut scene = Scene::new((group, scenario), &clients, &observer);
     let played = scene.play().await;
+    let not_reloaded = played
+        .as_ref()
+        .err()
+        .and_then(anyhow::Error::downcast_ref::<NotReloaded>);
+    scene.failures.extend(not_reloaded.map(ToString::to_string));
     // Whatever has happened: nothing stays broken.
     if let Err(error) = scene.heal_all().and_then(|()| nothing_left(group)) {
         scene.failures.push(format!("the end of the faults: {error:#}"));
@@ -99,6 +105,10 @@ impl End {
         let excused = (was_promoted && scenario.may_lose()).then_some(&parted);
         let measured = Measured::of(&judged, self.begun, ended);
         let mut verdict = Verdict::new(&scenario.bounds, excused, &measured);
+        // A load has transactions of its own, which no client counts.
+        if scenario.load == Load::None {
+            verdict.broken_promises.extend(measured.overstated(&parted));
+        }
         verdict.compare_promotion(&scenario.bounds, was_promoted);
         verdict.compare_open(&seen.looks, open_at_once(scenario, before, &seen));
         match whole {

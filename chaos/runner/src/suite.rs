@@ -183,9 +183,11 @@ pub(crate) async fn play_until_shown(project: &Project, scenario: &Scenario, was
             break;
         };
         println!("once more, since nothing is shown: {why}");
+        outcome.earlier_tries.push(why.clone());
         let first = outcome;
         outcome = play_or_tell(project, scenario, first.is_whole_again()).await;
         outcome.took_s += first.took_s;
+        outcome.earlier_tries = first.earlier_tries;
     }
     println!("{outcome}");
     outcome

@@ -1,6 +1,6 @@
 //! Trouble between containers, by the packet filter in the network of one of them: cut links, one-way ones, lossy, narrow and slow ones.
 
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -177,23 +177,25 @@ fn rules(chaos: &NetworkChaos, shape: Shape) -> anyhow::Result<Rules> {
     };
     Ok(match chaos.action {
         NetworkAction::Partition => {
-            let verdict = if shape == Shape::Reset {
+            let verdict = if shape.resets() {
                 "tcp flags & rst == rst accept\nmeta l4proto tcp reject with tcp reset\ndrop"
             } else {
                 "drop"
             };
-            let begun_here = || Rules {
-                out: "ct direction original drop".to_owned(),
-                back: "ct direction reply drop".to_owned(),
+            let only = |way: &str| {
+                verdict
+                    .lines()
+                    .map(|rule| format!("ct direction {way} {rule}\n"))
+                    .collect()
             };
-            let begun_there = || Rules {
-                out: "ct direction reply drop".to_owned(),
-                back: "ct direction original drop".to_owned(),
+            let one_way = |out, back| Rules {
+                out: only(out),
+                back: only(back),
             };
             match direction(chaos, shape) {
                 Direction::Both => both(verdict.to_owned()),
-                Direction::To => begun_here(),
-                Direction::From => begun_there(),
+                Direction::To => one_way("original", "reply"),
+                Direction::From => one_way("reply", "original"),
             }
         }
         NetworkAction::Loss => both(format!("numgen random mod 100 < {} drop", lost(chaos)?)),
@@ -208,8 +210,8 @@ fn rules(chaos: &NetworkChaos, shape: Shape) -> anyhow::Result<Rules> {
 
 fn direction(chaos: &NetworkChaos, shape: Shape) -> Direction {
     match shape {
-        Shape::OneWayTo => Direction::To,
-        Shape::OneWayFrom => Direction::From,
+        Shape::OneWayTo | Shape::ResetTo => Direction::To,
+        Shape::OneWayFrom | Shape::ResetFrom => Direction::From,
         Shape::AsWritten | Shape::Reset | Shape::Killed | Shape::Stopped | Shape::Frozen => chaos.direction,
     }
 }
@@ -218,11 +220,7 @@ fn direction(chaos: &NetworkChaos, shape: Shape) -> Direction {
 fn prove(chaos: &NetworkChaos, shape: Shape, lines: &mut [(Line, Line)]) -> anyhow::Result<()> {
     match chaos.action {
         NetworkAction::Partition => {
-            let closed = if shape == Shape::Reset {
-                Reach::Refused
-            } else {
-                Reach::Silent
-            };
+            let closed = if shape.resets() { Reach::Refused } else { Reach::Silent };
             let (there, back) = match direction(chaos, shape) {
                 Direction::Both => (closed, closed),
                 Direction::To => (closed, Reach::Open),
@@ -264,16 +262,25 @@ fn prove(chaos: &NetworkChaos, shape: Shape, lines: &mut [(Line, Line)]) -> anyh
         }
         NetworkAction::Delay => {
             let latency = latency(chaos)?;
-            for (line, _) in lines {
-                line.allow(latency).context("setting a deadline")?;
-                let took = line.round_trip().context("sending through a slow link")?;
-                if took < latency {
-                    bail!("a byte went there and back within {took:?}, where {latency:?} one way were meant");
-                }
-            }
-            Ok(())
+            lines.iter_mut().try_for_each(|(line, _)| prove_delay(line, latency))
         }
     }
+}
+
+/// An error unless a byte is late on its way there, and not on its way back.
+fn prove_delay(line: &mut Line, latency: Duration) -> anyhow::Result<()> {
+    line.allow(latency).context("setting a deadline")?;
+    // A busy machine may hold up a byte on its way back too, but not each time.
+    for _ in 0..3 {
+        let (there, back) = line.round_trip().context("sending through a slow link")?;
+        if there < latency {
+            bail!("a byte arrived within {there:?}, where {latency:?} were meant");
+        }
+        if back < latency {
+            return Ok(());
+        }
+    }
+    bail!("the way back takes {latency:?} too")
 }
 
 fn latency(chaos: &NetworkChaos) -> anyhow::Result<Duration> {
@@ -283,18 +290,11 @@ fn latency(chaos: &NetworkChaos) -> anyhow::Result<Duration> {
 impl Line {
     /// How many of a hundred datagrams are lost.
     fn lost(&self) -> anyhow::Result<u32> {
-        let (from, to) = self.ends();
-        let receiver = to.enter(|| UdpSocket::bind((to.address, 0)))?;
-        let sender = from.enter(|| UdpSocket::bind((from.address, 0)))?;
-        let address = receiver.local_addr().context("a datagram's address")?;
+        let receiver = self.send_datagrams(DATAGRAMS)?;
         receiver
             .set_read_timeout(Some(Duration::from_millis(200)))
             .context("setting a deadline")?;
         let mut arrived = 0;
-        for _ in 0..DATAGRAMS {
-            // Where the packet filter of the sender drops it, the call says so.
-            let _ = sender.send_to(&[1], address);
-        }
         while receiver.recv(&mut [0]).is_ok() {
             arrived += 1;
         }
@@ -346,6 +346,7 @@ mod tests {
         assert!(table(Shape::OneWayTo).contains("ip daddr { 10.0.0.1 } ct direction original drop"));
         assert!(table(Shape::OneWayFrom).contains("ip saddr { 10.0.0.1 } ct direction original drop"));
         assert!(table(Shape::Reset).contains("reject with tcp reset"));
+        assert!(table(Shape::ResetTo).contains("ip daddr { 10.0.0.1 } ct direction original meta l4proto tcp reject"));
     }
 
     /// Rates are read as `tc` reads them, and nonsense is refused.

@@ -1,7 +1,7 @@
-//! A look at what two containers can reach of each other: new connections and one that was there before, by TCP, each way.
+//! A look at what two containers can reach of each other: new TCP connections, one that was there before, and UDP, each way.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -59,8 +59,9 @@ impl Line {
         })
     }
 
-    /// An error unless new connections and the old one fare as they should.
+    /// An error unless new connections, the old one and a datagram fare as they should.
     pub(super) fn check(&mut self, expected: Reach) -> anyhow::Result<()> {
+        let datagram = self.send_datagrams(1)?;
         let address = self.address;
         let new = self.from.enter(|| Ok(TcpStream::connect_timeout(&address, PATIENCE)))?;
         let new = reach(new.map(drop));
@@ -76,7 +77,33 @@ impl Line {
                 self.to.service
             );
         }
+        // It was sent before the packets of both connections, so that it is not waited for where those were in vain.
+        let is_open = expected == Reach::Open;
+        datagram
+            .set_read_timeout(Some(PATIENCE))
+            .context("setting a deadline")?;
+        datagram.set_nonblocking(!is_open).context("reading without waiting")?;
+        if datagram.recv(&mut [0]).is_ok() != is_open {
+            bail!(
+                "from {} to {}: TCP is {expected:?}, and UDP is not",
+                self.from.service,
+                self.to.service
+            );
+        }
         Ok(())
+    }
+
+    /// Sends so many datagrams, and gives the socket that they are sent to.
+    pub(super) fn send_datagrams(&self, count: u32) -> anyhow::Result<UdpSocket> {
+        let (from, to) = (&self.from, &self.to);
+        let receiver = to.enter(|| UdpSocket::bind((to.address, 0)))?;
+        let sender = from.enter(|| UdpSocket::bind((from.address, 0)))?;
+        let address = receiver.local_addr().context("a datagram's address")?;
+        for _ in 0..count {
+            // Where the packet filter of the sender drops it, the call says so.
+            let _ = sender.send_to(&[1], address);
+        }
+        Ok(receiver)
     }
 
     /// Waits so much longer for each byte of the connection that was there before.
@@ -86,16 +113,17 @@ impl Line {
         self.held.1.set_read_timeout(patience)
     }
 
-    /// How long a byte takes there and back.
-    pub(super) fn round_trip(&mut self) -> std::io::Result<Duration> {
+    /// How long a byte takes there, and how long back.
+    pub(super) fn round_trip(&mut self) -> std::io::Result<(Duration, Duration)> {
         let began = Instant::now();
         let (near, far) = (&mut self.held.0, &mut self.held.1);
         let mut byte = [0];
         near.write_all(&[1])?;
         far.read_exact(&mut byte)?;
+        let arrived = Instant::now();
         far.write_all(&byte)?;
         near.read_exact(&mut byte)?;
-        Ok(began.elapsed())
+        Ok((arrived - began, arrived.elapsed()))
     }
 
     /// How long this many bytes take to arrive.
@@ -110,11 +138,6 @@ impl Line {
             read
         })?;
         Ok(began.elapsed())
-    }
-
-    /// Who connects, and to whom.
-    pub(super) const fn ends(&self) -> (&Container, &Container) {
-        (&self.from, &self.to)
     }
 }
 

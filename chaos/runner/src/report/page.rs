@@ -88,11 +88,14 @@ const fn result(result: &Result) -> &'static str {
 
 fn article(outcome: &Outcome) -> String {
     let name = escaped(&outcome.name);
-    let why = match &outcome.result {
+    let mut why = match &outcome.result {
         Result::Passed => String::new(),
         Result::Failed(why) => format!("<p class=\"failed\">{}</p>", escaped(&why.join("; "))),
         Result::Inconclusive(why) => format!("<p>Nothing is shown: {}</p>", escaped(why)),
     };
+    for reason in &outcome.earlier_tries {
+        let _ = write!(why, "<p>An earlier try showed nothing: {}</p>", escaped(reason));
+    }
     let runs = outcome.verdict.iter().flat_map(|verdict| &verdict.runs);
     let runs: String = runs.map(|run| format!(" Planned failover {}.", escaped(run))).collect();
     let picture = outcome.course.as_ref().map(picture::draw).unwrap_or_default();

@@ -18,6 +18,8 @@ pub enum During {
     BeforePlannedFailover,
     /// An administrator has just asked for a planned failover.
     PlannedFailover,
+    /// A planned failover is granted, and clients write on for a moment before the source is fenced.
+    BeforeFence,
     /// The record of a planned failover is in this phase.
     PlannedPhase(Phase),
     /// The primary's server has been killed, and an emergency has begun.
@@ -33,11 +35,12 @@ pub enum During {
 }
 
 /// `Deferred` and `Detected` are left out: in them a run owns nothing and no program works for it, as at rest.
-const WORDS: [(&str, During); 23] = [
+const WORDS: [(&str, During); 24] = [
     ("rest", During::Rest),
     ("before-planned-failover", During::BeforePlannedFailover),
     ("planned-failover", During::PlannedFailover),
     ("admitting", During::PlannedPhase(Phase::Admitting)),
+    ("before-fence", During::BeforeFence),
     ("fencing", During::PlannedPhase(Phase::Fencing)),
     ("draining", During::PlannedPhase(Phase::Draining)),
     ("waiting-for-lag", During::PlannedPhase(Phase::WaitingForLag)),

@@ -28,7 +28,7 @@ const PREFIX: &str = "chaos.bloodraven.shipstream.io/";
 /// Annotations of each object.
 const OF_OBJECTS: [&str; 3] = ["breaks", "after", "away"];
 /// Annotations of a file's first object, which hold for all of the file.
-const OF_FILES: [&str; 15] = [
+const OF_FILES: [&str; 16] = [
     "overlap",
     "gone",
     "stolen",
@@ -42,12 +42,15 @@ const OF_FILES: [&str; 15] = [
     "during",
     "shapes",
     "subsets",
+    "harmless",
     "matrix",
     "durability",
 ];
 
 /// How long a scenario goes on after a fault that happens in a moment.
 const MOMENT: Duration = Duration::from_secs(2);
+/// How long clients may wait for a primary that is well, on a busy machine.
+const UNNOTICED: Duration = Duration::from_secs(5);
 
 /// Which scenarios the files are read for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -153,6 +156,7 @@ impl Scenario {
         }
         let subsets = said("subsets").map_or(Ok(false), yes_or_no)?;
         let at_rest = said("without-a-writer-at-rest").map(duration).transpose()?;
+        let harmless = harmless_subsets(said("harmless"), &objects)?;
         let as_written = Self {
             name: name.to_owned(),
             objects,
@@ -177,7 +181,19 @@ impl Scenario {
                 scenario.bounds.primary_stays = true;
             }
         }
+        scenarios
+            .iter_mut()
+            .for_each(|scenario| scenario.tighten_within(&harmless));
         Ok(scenarios)
+    }
+
+    /// Where all that is broken lies within one of these subsets, clients have to notice next to nothing. A load may stop them by itself.
+    fn tighten_within(&mut self, harmless: &[Vec<String>]) {
+        let has_all = |subset: &Vec<String>| self.objects.iter().all(|object| subset.contains(&object.metadata.name));
+        if self.load == Load::None && harmless.iter().any(has_all) {
+            self.bounds.without_writer = UNNOTICED;
+            self.bounds.primary_stays = true;
+        }
     }
 
     /// Each shape at rest and in each phase of these kinds of run.
@@ -305,7 +321,7 @@ impl Scenario {
         self.with(&shape, |scenario| {
             scenario.shape = shape;
             // Behind a cut the fence is the question, as under a load. Of a host that dies or is woken only `SemiSync` promises more.
-            if matches!(shape, Shape::Reset | Shape::OneWayTo | Shape::OneWayFrom) {
+            if shape.resets() || matches!(shape, Shape::OneWayTo | Shape::OneWayFrom) {
                 scenario.durability = Durability::Async;
             }
         })
@@ -407,6 +423,18 @@ fn check_annotations(objects: &[Object]) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Reads subsets like `one, two; three`.
+fn harmless_subsets(text: Option<&str>, objects: &[Object]) -> anyhow::Result<Vec<Vec<String>>> {
+    let known = |name: &str| {
+        let name = name.trim();
+        let is_known = objects.iter().any(|object| object.metadata.name == name);
+        anyhow::ensure!(is_known, "{PREFIX}harmless: no object of the file is called {name:?}");
+        Ok(name.to_owned())
+    };
+    let subsets = text.into_iter().flat_map(|text| text.split(';'));
+    subsets.map(|subset| subset.split(',').map(known).collect()).collect()
 }
 
 fn yes_or_no(text: &str) -> anyhow::Result<bool> {

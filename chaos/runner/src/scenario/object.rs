@@ -67,7 +67,7 @@ impl Fault {
     pub(crate) fn has(&self, shape: Shape) -> bool {
         match shape {
             Shape::AsWritten => true,
-            Shape::Reset | Shape::OneWayTo | Shape::OneWayFrom => {
+            Shape::Reset | Shape::OneWayTo | Shape::OneWayFrom | Shape::ResetTo | Shape::ResetFrom => {
                 matches!(self, Self::NetworkChaos(chaos) if chaos.action == NetworkAction::Partition)
             }
             Shape::Killed => matches!(self, Self::PodChaos(chaos) if chaos.action == PodAction::PodFailure),

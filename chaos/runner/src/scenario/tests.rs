@@ -20,6 +20,7 @@ metadata:
     chaos.bloodraven.shipstream.io/during: rest, planned-failover
     chaos.bloodraven.shipstream.io/shapes: as-written, reset
     chaos.bloodraven.shipstream.io/subsets: \"true\"
+    chaos.bloodraven.shipstream.io/harmless: one
 spec: { action: partition, mode: all, selector: { labelSelectors: { a: b } }, direction: both, duration: 20s }
 ---
 apiVersion: chaos-mesh.org/v1alpha1
@@ -50,6 +51,23 @@ fn a_file_is_several_scenarios() {
     assert_eq!(scenarios[6].breaks(), "a pod");
 }
 
+/// A subset that the file calls harmless may neither stop clients nor have a site promoted, in any shape.
+#[test]
+fn harmless_subsets_have_narrow_bounds() {
+    for Scenario { name, bounds, .. } in Scenario::read("cuts", CUTS).unwrap() {
+        let expected = if name.starts_with("cuts:one") {
+            (5, true)
+        } else {
+            (25, false)
+        };
+        assert_eq!(
+            (bounds.without_writer.as_secs(), bounds.primary_stays),
+            expected,
+            "{name}"
+        );
+    }
+}
+
 /// At rest another bound may hold for the time without a writer, and then no site may be promoted. One that no scenario has is refused.
 #[test]
 fn at_rest_less_is_allowed() {
@@ -74,6 +92,7 @@ fn mistakes_are_named() {
     for (from, to, named) in [
         ("/gone:", "/lost:", "lost is unknown"),
         ("backup-lock", "backups", "backups"),
+        ("harmless: one", "harmless: one; three", "three"),
         ("25s", "soon", "soon"),
         ("duration: 20s", "device: eth0", "device"),
         (", duration: 20s", "", "duration"),

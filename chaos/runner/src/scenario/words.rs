@@ -87,6 +87,10 @@ words!(
         OneWayTo = "one-way-to",
         /// The target does not reach the pods and is reached.
         OneWayFrom = "one-way-from",
+        /// As `OneWayTo`, and connections are refused.
+        ResetTo = "reset-to",
+        /// As `OneWayFrom`, and connections are refused.
+        ResetFrom = "reset-from",
         /// Pods are killed, and started again at once.
         Killed = "killed",
         /// Pods or containers are killed, and stay away for a while.
@@ -95,6 +99,13 @@ words!(
         Frozen = "frozen",
     }
 );
+
+impl Shape {
+    /// Whether a partition refuses connections, where it would drop their packets.
+    pub(crate) const fn resets(self) -> bool {
+        matches!(self, Self::Reset | Self::ResetTo | Self::ResetFrom)
+    }
+}
 
 /// Reads words with commas between them.
 pub(super) fn list<T: FromStr<Err = anyhow::Error>>(text: Option<&str>) -> anyhow::Result<Vec<T>> {

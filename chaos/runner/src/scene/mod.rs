@@ -116,6 +116,11 @@ impl<'a> Scene<'a> {
         let broken = Instant::now();
         let held = self.held.take();
         self.begin(first)?;
+        if self.scenario.during == During::BeforeFence {
+            // The status writer has stored the phase, and is mostly held before it tells the fencer.
+            let written = tokio::time::timeout(MOMENT, self.clients.at_work()).await;
+            written.context("the source was fenced before the fault came")??;
+        }
         match held {
             Some(held) => drop(held),
             None => self.check_moment(&asked).await?,

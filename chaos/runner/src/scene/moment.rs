@@ -19,6 +19,7 @@ impl Scene<'_> {
         match self.scenario.during {
             During::Rest | During::BeforePlannedFailover | During::Failovers(_) => Ok(Some(Vec::new())),
             During::PlannedFailover => Ok(Some(vec![self.ask(SECOND).await?])),
+            During::BeforeFence => self.hold_run(Phase::Fencing).await,
             During::PlannedPhase(phase) => self.hold_run(phase).await,
             During::EmergencyPhase(phase) => self.hold_emergency(phase).await,
             During::TwoAtOnce => Ok(Some(vec![self.ask_twice(SECOND).await?])),

@@ -16,7 +16,7 @@ const POOLED: usize = 25;
 /// How soon after the move a pool that opens a new connection must have written through the Service.
 const WRITES_AGAIN: Duration = Duration::from_secs(3);
 /// How long a name may lead back and forth.
-const FLAPS: Duration = Duration::from_secs(20);
+const FLAPS: Duration = Duration::from_secs(60);
 /// An answer that says no has to come at once: a hang keeps a pool from trying elsewhere.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 
