@@ -7,7 +7,6 @@ use bloodraven_controllers::dragonfly_promoter::{CacheContext, DragonflyPromoter
 use bloodraven_controllers::{CancelFlag, GivenCommand};
 use bloodraven_kubernetes::{KubernetesCaches, KubernetesStore};
 use bloodraven_mysql::MysqlDatabase;
-use bloodraven_ports::{Cache, CacheAddress, GroupStore};
 use bloodraven_service::SystemClock;
 use bloodraven_types::{Command, Fact, GroupKey, RunRef};
 
@@ -46,22 +45,10 @@ impl Work for Promoter {
         self.work.afterwards(about, fact).await;
     }
 
-    /// Both servers of each site that has a cache: what MySQL is proven by, and the cache itself with the group's password.
     async fn warm(&self, group: &GroupKey) {
-        let Ok(group) = self.work.0.ctx.store.get(group).await else {
-            return;
-        };
-        let addresses = CacheAddress::all(&group);
-        if addresses.is_empty() {
-            return;
-        }
-        self.passwords.refresh(&group).await;
-        let looks = addresses.iter().map(|address| self.work.0.cache.observe(address));
-        let (_, looks) = futures::join!(self.work.0.ctx.sessions.warm(&group), futures::future::join_all(looks));
-        for (address, look) in addresses.iter().zip(looks) {
-            if let Err(error) = look {
-                tracing::debug!(cache = %address, %error, "no connection kept warm");
-            }
+        if let Some(group) = self.work.group_with_caches(group).await {
+            self.passwords.refresh(&group).await;
+            self.work.connect(&group).await;
         }
     }
 }

@@ -1,26 +1,20 @@
 //! One group's task: the loop that keeps its records, with the clients of this program.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bloodraven_bus::{Connection, NatsBus, ask_site};
-use bloodraven_controllers::status_writer::group::{FactResult, GroupRecords, RecordInput};
-use bloodraven_controllers::status_writer::record_writer::{Looks, PendingFacts};
+use bloodraven_controllers::status_writer::group::{FactResult, GroupRecords, LOOK, RecordInput};
+use bloodraven_controllers::status_writer::record_writer::Looks;
+use bloodraven_controllers::status_writer::router::GroupInputs;
 use bloodraven_kubernetes::KubernetesStore;
 use bloodraven_service::metrics::{MessageCounter, MessageResult};
 use bloodraven_service::{Context, SystemClock, Tasks};
 use bloodraven_types::GroupKey;
-use bloodraven_worker::mailboxes::Acknowledgement;
-use bloodraven_worker::{BusOnlyConfig, Clients};
-use futures::FutureExt as _;
-use futures::stream::unfold;
-use tokio::sync::mpsc;
+use bloodraven_worker::{Acknowledgement, BusOnlyConfig, Clients};
+use futures::{FutureExt as _, StreamExt as _};
 use tokio_util::sync::CancellationToken;
 
 use crate::report;
-
-/// How long the topology manager may need to look at a server: a request waits for it, no run does.
-const LOOK: Duration = Duration::from_secs(1);
 
 /// One thing for a group's records.
 pub(crate) type Mail = RecordInput<Acknowledgement>;
@@ -51,15 +45,12 @@ impl GroupTask {
     }
 
     /// Keeps the group's records until the group is gone or the process stops.
-    pub(crate) async fn run(self, key: GroupKey, mails: mpsc::Receiver<Box<Mail>>, pending: PendingFacts) {
+    pub(crate) async fn run(self, GroupInputs { key, mailbox, pending }: GroupInputs<Acknowledgement>) {
         let looks = self.looks(&key);
         let records = GroupRecords::new((self.store, self.bus, self.clock), key, Arc::new(report::report))
             .with_pending_facts(pending)
             .looking(looks);
-        let heard = unfold((mails, self.cancel), |(mut mails, cancel)| async move {
-            let mail = cancel.run_until_cancelled(mails.recv()).await??;
-            Some((*mail, (mails, cancel)))
-        });
+        let heard = mailbox.take_until(self.cancel.cancelled());
         let messages = self.messages;
         let count = |name, result| {
             let result = match result {

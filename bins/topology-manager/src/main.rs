@@ -1,6 +1,5 @@
 //! `bloodraven-topology-manager`: knows what every site does, and probes the claim.
 
-mod dry_run;
 mod group;
 mod report;
 mod watch;

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use bloodraven_controllers::common::watched_groups::{GroupNews, look_after};
+use bloodraven_controllers::topology_manager::dry_run_requests::answer_all;
 use bloodraven_controllers::topology_manager::goes_on;
 use bloodraven_controllers::topology_manager::sights::Sights;
 use bloodraven_controllers::topology_manager::steps::Steps;
 use bloodraven_service::Context;
 use bloodraven_sidecars::SidecarClient;
 use bloodraven_types::RunId;
-use bloodraven_worker::{Clients, DatabaseConfig, DatabaseContext, GroupTools, group_news};
+use bloodraven_worker::{Clients, DatabaseConfig, DatabaseContext, DryRuns, GroupTools, group_news};
 use futures::StreamExt;
 
-use crate::{dry_run, group, report};
+use crate::{group, report};
 
 /// Watches the groups.
 pub(crate) fn spawn(
@@ -31,13 +32,14 @@ pub(crate) fn spawn(
     });
     let (cancel, tasks) = (context.cancel.clone(), context.tasks.clone());
     let (connection, bus, ids) = (clients.connection.clone(), clients.bus.clone(), context.ids);
+    let dry_runs = DryRuns::of(clients);
     let groups = look_after(news, goes_on, move |feed| {
         let key = &feed.latest().key;
         let generation = steps.generation(key);
         let name = format!("dry runs {key}");
-        let answers = dry_run::answer_all(
+        let answers = answer_all(
             (ctx.clone(), sidecars.clone()),
-            connection.clone(),
+            dry_runs.clone(),
             feed.subscribe(),
             cancel.child_token(),
         );

@@ -5,20 +5,18 @@ use std::time::Duration;
 
 use bloodraven_bus::{Delivery, Inbox, InboxOptions, Presence};
 use bloodraven_controllers::common::commands::{self, CommandInput, CommandResult, Route, Work};
+use bloodraven_controllers::common::mailboxes::{Mailboxes, Posted};
 use bloodraven_messages::latest::{Message, Payload, SubjectFilter};
 use bloodraven_ports::Actor;
 use bloodraven_service::config::Config;
 use bloodraven_service::metrics::MessageResult;
 use bloodraven_service::{BoxError, Context};
-use futures::stream::{Stream, unfold};
-use tokio::sync::mpsc;
+use futures::StreamExt as _;
 use tokio_util::sync::CancellationToken;
 
+use crate::acknowledgement::Acknowledgement;
 use crate::clients::Clients;
-use crate::mailboxes::{Acknowledgement, Mailboxes, Posted};
 
-/// The loop of a group that has heard nothing for this long ends; the next message starts another one.
-const IDLE: Duration = Duration::from_secs(600);
 /// The loop is alive while it goes round at least this often or waits for messages.
 const HEARTBEAT: Duration = Duration::from_secs(60);
 
@@ -47,6 +45,7 @@ pub async fn serve<C: Config, W: Work>(context: &Context<C>, clients: &Clients, 
         served: Served {
             work: Arc::new(work),
             bus: clients.bus.clone(),
+            clock: clients.clock,
             tasks: context.tasks.clone(),
             messages: context.messages.clone(),
             cancel: context.cancel.clone(),
@@ -75,7 +74,7 @@ pub async fn serve<C: Config, W: Work>(context: &Context<C>, clients: &Clients, 
                 None => break,
             }
         }
-        groups.mailboxes.close();
+        drop(groups);
         inbox.close().await;
         Ok::<(), BoxError>(())
     });
@@ -85,6 +84,7 @@ pub async fn serve<C: Config, W: Work>(context: &Context<C>, clients: &Clients, 
 struct Served<W> {
     work: Arc<W>,
     bus: bloodraven_bus::NatsBus<bloodraven_service::SystemClock>,
+    clock: bloodraven_service::SystemClock,
     tasks: bloodraven_service::Tasks,
     messages: bloodraven_service::metrics::MessageCounter,
     cancel: CancellationToken,
@@ -117,32 +117,19 @@ impl<W: Work> Groups<W> {
     }
 
     fn post(&mut self, (route, heard): (Route, CommandInput<Acknowledgement>)) {
-        let heard = match self.mailboxes.post(&route, heard) {
-            // What does not fit is left to the stream, which brings it again.
-            Posted::Taken | Posted::Full => return,
-            Posted::NoTask(heard) => heard,
+        // What does not fit is left to the stream, which brings it again.
+        let Posted::Opened(mailbox) = self.mailboxes.post(&route, heard) else {
+            return;
         };
         let name = format!("commands {}", route.group);
-        let mails = self.mailboxes.open(route, heard);
+        let heard = commands::with_idle(mailbox, self.served.clock);
         let (work, bus) = (Arc::clone(&self.served.work), self.served.bus.clone());
         let (messages, cancel) = (self.served.messages.clone(), self.served.cancel.clone());
         self.served.tasks.spawn(name, async move {
             let count = |name, result| messages.count(name, counted(result));
-            commands::serve((&*work, &bus), arriving(mails, cancel), &count).await;
+            commands::serve((&*work, &bus), heard.take_until(cancel.cancelled()), &count).await;
         });
     }
-}
-
-/// What comes for a group until the process stops.
-fn arriving(
-    mails: mpsc::Receiver<CommandInput<Acknowledgement>>,
-    cancel: CancellationToken,
-) -> impl Stream<Item = CommandInput<Acknowledgement>> + Send {
-    unfold((mails, cancel), |(mut mails, cancel)| async move {
-        let next = cancel.run_until_cancelled(tokio::time::timeout(IDLE, mails.recv()));
-        let heard = next.await?.unwrap_or(Some(CommandInput::Idle))?;
-        Some((heard, (mails, cancel)))
-    })
 }
 
 const fn counted(result: CommandResult) -> MessageResult {

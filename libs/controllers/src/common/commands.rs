@@ -6,17 +6,23 @@
 //! ```
 
 use std::future::Future;
+use std::time::Duration;
 
-use bloodraven_ports::Bus;
+use bloodraven_ports::{Bus, Clock};
 use bloodraven_types::words::EmergencyPhase;
 use bloodraven_types::{Command, EmergencyFailover, Fact, GroupKey, PlannedFailover, RunRef};
 use futures::future::BoxFuture;
-use futures::stream::{FuturesUnordered, Stream, StreamExt};
+use futures::stream::{FuturesUnordered, Stream, StreamExt, unfold};
 use futures::{FutureExt, select_biased};
 use tracing::Instrument as _;
 
 use super::command_slot::{CommandSlot, Decision};
+use super::mailboxes::Mailbox;
 use super::step_context::{CancelFlag, GivenCommand, Refused};
+use super::time::timeout;
+
+/// The loop of a group that has heard nothing for this long ends; the next message starts another one.
+const IDLE: Duration = Duration::from_secs(600);
 
 /// What a program does with its commands.
 pub trait Work: Send + Sync + 'static {
@@ -147,6 +153,17 @@ impl Route {
             of_emergency,
         }
     }
+}
+
+/// What comes into the mailbox, and [`CommandInput::Idle`] after each long silence.
+pub fn with_idle<R: Receipt, C: Clock>(
+    mailbox: Mailbox<CommandInput<R>>,
+    clock: C,
+) -> impl Stream<Item = CommandInput<R>> + Send {
+    unfold((mailbox, clock), |(mut mailbox, clock)| async move {
+        let next = timeout(&clock, IDLE, mailbox.next()).await;
+        Some((next.unwrap_or(Some(CommandInput::Idle))?, (mailbox, clock)))
+    })
 }
 
 /// Carries out what one group's runs of one kind ask for, until `heard` ends: then the command that is being carried out stops at its next

@@ -9,6 +9,7 @@ pub mod error_log;
 pub(crate) mod fence_blockers;
 pub mod leading;
 pub mod lease;
+pub mod mailboxes;
 pub(crate) mod partial_transaction;
 pub(crate) mod prepared;
 pub mod probe;

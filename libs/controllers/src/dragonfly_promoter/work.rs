@@ -1,7 +1,7 @@
 //! What the program that moves the cache does with its commands.
 
-use bloodraven_ports::{Cache, CachePublication, Clock, Database, GroupStore};
-use bloodraven_types::{Command, Fact, GroupKey, RunRef};
+use bloodraven_ports::{Cache, CacheAddress, CachePublication, Clock, Database, GroupStore};
+use bloodraven_types::{Command, Fact, Group, GroupKey, RunRef};
 
 use super::{CacheContext, follow_takeover, sync_cache, take_over_cache};
 use crate::common::commands::Work;
@@ -31,8 +31,29 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Work f
         follow_takeover(&self.0, about.run_id).await;
     }
 
-    /// What MySQL is proven by.
     async fn warm(&self, group: &GroupKey) {
-        self.0.ctx.warm(group).await;
+        if let Some(group) = self.group_with_caches(group).await {
+            self.connect(&group).await;
+        }
+    }
+}
+
+impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> DragonflyPromoter<K, L, D, S, C> {
+    /// The group, if it can be read and has caches.
+    pub async fn group_with_caches(&self, key: &GroupKey) -> Option<Group> {
+        let group = self.0.ctx.store.get(key).await.ok();
+        group.filter(|group| !CacheAddress::all(group).is_empty())
+    }
+
+    /// Connects to both servers of each site: MySQL, which the fence is proven by, and the cache.
+    pub async fn connect(&self, group: &Group) {
+        let addresses = CacheAddress::all(group);
+        let looks = addresses.iter().map(|address| self.0.cache.observe(address));
+        let (_, looks) = futures::join!(self.0.ctx.sessions.warm(group), futures::future::join_all(looks));
+        for (address, look) in addresses.iter().zip(looks) {
+            if let Err(error) = look {
+                tracing::debug!(cache = %address, %error, "no connection kept warm");
+            }
+        }
     }
 }

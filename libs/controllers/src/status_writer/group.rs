@@ -23,6 +23,8 @@ const REMINDER: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(500);
 /// How often the topology manager is asked for a sign of life.
 const SIGNS: Duration = Duration::from_secs(2);
+/// How long the topology manager may need to look at a server: a request waits for it, no run does.
+pub const LOOK: Duration = Duration::from_secs(1);
 
 /// A message that can be put off.
 pub trait LaterReceipt: Receipt {

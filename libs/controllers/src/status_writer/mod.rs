@@ -5,4 +5,5 @@ pub mod emergency;
 pub mod group;
 mod record;
 pub mod record_writer;
+pub mod router;
 pub mod settle;

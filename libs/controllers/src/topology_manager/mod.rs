@@ -4,6 +4,7 @@ mod ackers;
 mod commands;
 pub mod converge;
 pub mod dry_run;
+pub mod dry_run_requests;
 pub mod end_lease;
 pub mod grant;
 pub mod group;

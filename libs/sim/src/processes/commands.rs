@@ -1,6 +1,7 @@
 //! The programs that carry commands out, with the loops that ship: only what they hear comes from the world's bus.
 
-use bloodraven_controllers::common::commands::{self, CommandInput, Receipt, Work};
+use bloodraven_controllers::common::commands::{self, CommandInput, Work};
+use bloodraven_controllers::common::mailboxes::{Mailboxes, Posted};
 use bloodraven_controllers::common::step_context::Refused;
 use bloodraven_controllers::fencer::Fencer;
 use bloodraven_controllers::lag_watcher::LagWatcher;
@@ -11,9 +12,11 @@ use bloodraven_controllers::topology_manager::sights::Sights;
 use bloodraven_controllers::topology_manager::steps::Steps;
 use bloodraven_controllers::{CancelFlag, GivenCommand};
 use bloodraven_types::{Command, Fact, RunRef};
-use futures::channel::mpsc;
+use futures::StreamExt;
+use futures::future::ready;
 
 use super::role::Role;
+use super::writer::deliveries;
 use crate::bus::{Body, Inbox, SimBus};
 use crate::clock::SimClock;
 use crate::database::SimDatabase;
@@ -26,64 +29,32 @@ use crate::world::World;
 /// What carries out the commands of the topology manager, in a world.
 pub(super) type SimTopologyManager = TopologyManager<SimDatabase, SimStore, SimClock, SimBus, SimSidecars>;
 
-/// Acknowledges a message of the world's bus.
-struct Acknowledgement {
-    inbox: Inbox,
-    delivery: u64,
-}
-
-impl Receipt for Acknowledgement {
-    fn done(self) {
-        self.inbox.acknowledge(self.delivery);
-    }
-}
-
 /// Serves commands for one life. A planned run and an emergency have a loop each.
 pub(super) async fn serve<W: Work>(role: Role, inbox: Inbox, work: W) {
     let bus = role.world.bus();
-    let count = |_, _| {};
-    let (planned, of_planned) = mpsc::unbounded();
-    let (emergency, of_emergency) = mpsc::unbounded();
-    let hear = async {
-        loop {
-            let message = inbox.next().await;
-            let (route, heard) = match message.body {
-                Body::Record(group) => {
-                    let Some((about, run)) = RunRef::of(&group).zip(group.run()) else {
-                        continue;
-                    };
-                    CommandInput::planned(about, run)
-                }
-                Body::Emergency(group) => {
-                    let run = group.status.emergency.as_deref();
-                    let Some((about, run)) = RunRef::of_emergency(&group).zip(run) else {
-                        continue;
-                    };
-                    CommandInput::emergency(about, run)
-                }
-                Body::Command {
-                    about,
-                    attempt,
-                    command,
-                } => {
-                    let receipt = Acknowledgement {
-                        inbox: inbox.clone(),
-                        delivery: message.delivery,
-                    };
-                    CommandInput::command(about, command, (attempt, !message.redelivered), receipt)
-                }
-                Body::Fact(..) | Body::Changed(_) => continue,
-            };
-            let loop_of = if route.of_emergency { &emergency } else { &planned };
-            // Both loops live as long as this one.
-            let _ = loop_of.unbounded_send(heard);
+    let mut mailboxes = Mailboxes::default();
+    let post = |(body, redelivered, receipt): (Body, bool, _)| {
+        let (route, input) = match body {
+            Body::Record(group) => CommandInput::planned(RunRef::of(&group)?, group.run()?),
+            Body::Emergency(group) => {
+                CommandInput::emergency(RunRef::of_emergency(&group)?, group.status.emergency.as_deref()?)
+            }
+            Body::Command {
+                about,
+                attempt,
+                command,
+            } => CommandInput::command(about, command, (attempt, !redelivered), receipt),
+            Body::Fact(..) | Body::Changed(_) => return None,
+        };
+        match mailboxes.post(&route, input) {
+            Posted::Opened(mailbox) => Some(commands::with_idle(mailbox, role.world.clock())),
+            Posted::Taken | Posted::Full => None,
         }
     };
-    futures::join!(
-        hear,
-        commands::serve((&work, &bus), of_planned, &count),
-        commands::serve((&work, &bus), of_emergency, &count),
-    );
+    let opened = deliveries(&inbox).map(post).filter_map(ready);
+    opened
+        .for_each_concurrent(None, |heard| commands::serve((&work, &bus), heard, &|_, _| {}))
+        .await;
 }
 
 impl World {

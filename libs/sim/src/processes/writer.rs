@@ -1,19 +1,18 @@
 //! The status writer's process, with the record writer that ships: facts, changes, and a timer.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_controllers::common::commands::Receipt;
 use bloodraven_controllers::common::probe;
 use bloodraven_controllers::common::time::timeout;
-use bloodraven_controllers::status_writer::group::{GroupRecords, LaterReceipt, RecordInput};
-use bloodraven_controllers::status_writer::record_writer::{Listener, Looks, PendingFacts, RecordWriter};
+use bloodraven_controllers::status_writer::group::{GroupRecords, LOOK, LaterReceipt, RecordInput};
+use bloodraven_controllers::status_writer::record_writer::{Listener, Looks, RecordWriter};
+use bloodraven_controllers::status_writer::router::Router;
 use bloodraven_failover::Effect;
 use bloodraven_types::{Group, SiteName, SiteState};
-use futures::FutureExt;
-use futures::channel::mpsc;
-use futures::future::{pending, select};
+use futures::future::{pending, ready};
+use futures::{FutureExt, Stream, StreamExt, stream};
 
 use super::role::{Role, TOPOLOGY_MANAGER};
 use crate::bus::{Body, Inbox, SimBus};
@@ -54,9 +53,6 @@ impl World {
     }
 }
 
-/// How long a look may take, as the status writer has it.
-const LOOK: Duration = Duration::from_secs(1);
-
 impl World {
     /// Has servers looked at by the topology manager.
     fn looks(&self) -> Looks {
@@ -89,10 +85,22 @@ impl World {
     }
 }
 
-/// The acknowledgement of a fact; nothing for a change of the object.
+/// Acknowledges a message of the world's bus.
 pub(super) struct Acknowledgement {
     inbox: Inbox,
     delivery: u64,
+}
+
+/// What the inbox brings, whether it came before, and its acknowledgement.
+pub(super) fn deliveries(inbox: &Inbox) -> impl Stream<Item = (Body, bool, Acknowledgement)> {
+    stream::repeat(inbox).then(|inbox| async move {
+        let message = inbox.next().await;
+        let receipt = Acknowledgement {
+            inbox: inbox.clone(),
+            delivery: message.delivery,
+        };
+        (message.body, message.redelivered, receipt)
+    })
 }
 
 impl Receipt for Acknowledgement {
@@ -109,39 +117,33 @@ impl LaterReceipt for Acknowledgement {
 
 /// Keeps the records for one life, with the loop that ships. What comes while it is busy waits in the memory of the process.
 pub(super) async fn keep(role: Role, inbox: Inbox) {
-    let world = role.world;
-    let pending = PendingFacts::default();
-    let (mails, heard) = mpsc::unbounded();
-    let records = GroupRecords::new(
-        (world.store(), world.bus(), world.clock()),
-        world.key(),
-        world.listener(),
-    )
-    .with_pending_facts(pending.clone())
-    .looking(world.looks());
-    let hear = async {
-        loop {
-            let message = inbox.next().await;
-            let heard = match message.body {
-                Body::Changed(group) => RecordInput::Changed(group),
-                Body::Fact(about, fact) => {
-                    pending.note(&about, &fact, world.time.now());
-                    if world.state().errs(Mutant::AcknowledgedBeforePersist) {
-                        inbox.acknowledge(message.delivery);
-                    }
-                    let receipt = Acknowledgement {
-                        inbox: inbox.clone(),
-                        delivery: message.delivery,
-                    };
-                    let fact = Box::new(fact);
-                    RecordInput::Fact { about, fact, receipt }
-                }
-                Body::Command { .. } | Body::Record(_) | Body::Emergency(_) => continue,
-            };
-            // The loop that keeps the records lives as long as this one.
-            let _ = mails.unbounded_send(heard);
+    let world = &role.world;
+    let input = |(body, _, receipt): (Body, bool, Acknowledgement)| match body {
+        Body::Changed(group) => Some(RecordInput::Changed(group)),
+        Body::Fact(about, fact) => {
+            if world.state().errs(Mutant::AcknowledgedBeforePersist) {
+                inbox.acknowledge(receipt.delivery);
+            }
+            let fact = Box::new(fact);
+            Some(RecordInput::Fact { about, fact, receipt })
         }
+        Body::Command { .. } | Body::Record(_) | Body::Emergency(_) => None,
     };
-    let count = |_, _| {};
-    select(pin!(hear), pin!(records.keep(heard, &count))).await;
+    // A watch begins with the group as it is.
+    let listed = stream::iter([RecordInput::Changed(Arc::new(world.group()))]);
+    let mut router = Router::default();
+    listed
+        .chain(deliveries(&inbox).map(input).filter_map(ready))
+        .filter_map(|input| ready(router.post(world.key(), input, world.time.now())))
+        .for_each_concurrent(None, |inputs| {
+            GroupRecords::new(
+                (world.store(), world.bus(), world.clock()),
+                inputs.key,
+                world.listener(),
+            )
+            .with_pending_facts(inputs.pending)
+            .looking(world.looks())
+            .keep(inputs.mailbox, &|_, _| {})
+        })
+        .await;
 }

@@ -5,33 +5,41 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_bus::Connection;
-use bloodraven_controllers::topology_manager::dry_run;
-use bloodraven_ports::Clock;
-use bloodraven_sidecars::SidecarClient;
+use bloodraven_ports::{Clock, Database, GroupStore, Sidecars, StoreError};
 use bloodraven_types::annotation::{DRY_RUN, DryRunRequest, told};
 use bloodraven_types::preflight::{DryRun, Finding, Rights};
 use bloodraven_types::words::Check;
 use bloodraven_types::{Group, SiteName};
-use bloodraven_worker::{DatabaseContext, rights};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+
+use super::dry_run;
+use crate::common::step_context::StepContext;
 
 /// Before an answer that was not written is given again.
 const RETRY: Duration = Duration::from_secs(1);
 
+/// What only dry runs need of the bus and the API server.
+pub trait DryRunClient: Send + Sync {
+    /// What the programs that a run of the group needs say of their rights.
+    fn rights(&self, group: &Group) -> impl Future<Output = Rights> + Send;
+
+    /// Writes the answer into the group's status.
+    fn write(&self, group: &Group, answer: &DryRun) -> impl Future<Output = Result<(), StoreError>> + Send;
+}
+
 /// Answers the group's dry runs until cancelled, or until the group's sender is dropped.
-pub(crate) async fn answer_all(
-    (ctx, sidecars): (DatabaseContext, SidecarClient),
-    connection: Connection,
+pub async fn answer_all<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
+    (ctx, sidecars): (StepContext<D, S, C>, P),
+    client: impl DryRunClient,
     mut group: watch::Receiver<Arc<Group>>,
     cancel: CancellationToken,
 ) {
     loop {
         let known = group.borrow_and_update().clone();
         let changed = match unanswered(&known) {
-            Some(value) if !written((&ctx, &sidecars), &connection, &known, &value).await => {
-                cancel.run_until_cancelled(tokio::time::sleep(RETRY)).await.map(Ok)
+            Some(value) if !written((&ctx, &sidecars), &client, &known, &value).await => {
+                cancel.run_until_cancelled(ctx.clock.sleep(RETRY)).await.map(Ok)
             }
             Some(_) | None => cancel.run_until_cancelled(group.changed()).await,
         };
@@ -50,15 +58,15 @@ fn unanswered(group: &Group) -> Option<String> {
 }
 
 /// Gives the answer, and says whether it is on the object.
-async fn written(
-    (ctx, sidecars): (&DatabaseContext, &SidecarClient),
-    connection: &Connection,
+async fn written<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
+    (ctx, sidecars): (&StepContext<D, S, C>, &P),
+    client: &impl DryRunClient,
     group: &Group,
     value: &str,
 ) -> bool {
     let answer = match DryRunRequest::parse(value) {
         Ok(request) => {
-            let rights = asked_rights(connection, group).await;
+            let rights = client.rights(group).await;
             dry_run::dry_run(ctx, sidecars, group, &request, &rights).await
         }
         Err(error) => DryRun {
@@ -76,19 +84,11 @@ async fn written(
         ..answer
     };
     tracing::info!(group = %group.key, request = value, wouldStart = answer.would_start(), findings = answer.findings.len(), "a dry run is answered");
-    match ctx.store.write_dry_run(&group.key, &group.uid, &answer).await {
+    match client.write(group, &answer).await {
         Ok(()) => true,
         Err(error) => {
             tracing::warn!(group = %group.key, %error, "the answer to a dry run was not written; it is given again");
             false
         }
     }
-}
-
-async fn asked_rights(connection: &Connection, group: &Group) -> Rights {
-    let mut programs = rights::PROGRAMS.to_vec();
-    if group.spec.dragonfly.as_ref().is_some_and(|cache| cache.enabled) {
-        programs.push(rights::CACHE_PROGRAM);
-    }
-    rights::ask(connection, &programs, group).await
 }

@@ -1,0 +1,84 @@
+//! The mailboxes of tasks that each serve one group.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+
+use futures::stream::{self, BoxStream, StreamExt};
+use tokio::sync::mpsc::{self, error::TrySendError};
+
+/// How many messages of one group can wait; more are left to the stream, which brings them again.
+const CAPACITY: usize = 256;
+
+/// The messages for one task. They end when the [`Mailboxes`] are dropped.
+pub type Mailbox<M> = BoxStream<'static, M>;
+
+/// What became of a message for a task.
+#[must_use]
+pub enum Posted<M> {
+    /// It waits for the task.
+    Taken,
+    /// The mailbox is full.
+    Full,
+    /// No task served the key. The caller starts one with this mailbox, which has the message.
+    Opened(Mailbox<M>),
+}
+
+/// The mailboxes, by what their tasks serve. Messages are boxed because a channel takes room for 32 of them at once.
+pub struct Mailboxes<K, M>(HashMap<K, mpsc::Sender<Box<M>>>);
+
+impl<K, M> Default for Mailboxes<K, M> {
+    fn default() -> Self {
+        Self(HashMap::new())
+    }
+}
+
+impl<K: Clone + Eq + Hash, M: Send + 'static> Mailboxes<K, M> {
+    /// Puts a message into the mailbox of the task that serves `key`.
+    pub fn post(&mut self, key: &K, message: M) -> Posted<M> {
+        let Some(sender) = self.0.get(key) else {
+            return self.open(key, message);
+        };
+        match sender.try_send(Box::new(message)) {
+            Ok(()) => Posted::Taken,
+            Err(TrySendError::Full(_)) => Posted::Full,
+            Err(TrySendError::Closed(message)) => self.open(key, *message),
+        }
+    }
+
+    /// Makes a mailbox with its first message in it. Those of tasks that have ended go.
+    fn open(&mut self, key: &K, first: M) -> Posted<M> {
+        self.0.retain(|_, sender| !sender.is_closed());
+        let (sender, mut receiver) = mpsc::channel(CAPACITY);
+        self.0.insert(key.clone(), sender);
+        let later = stream::poll_fn(move |context| receiver.poll_recv(context)).map(|message| *message);
+        Posted::Opened(stream::iter([first]).chain(later).boxed())
+    }
+
+    /// Whether a task serves `key`.
+    pub fn is_served(&self, key: &K) -> bool {
+        self.0.get(key).is_some_and(|sender| !sender.is_closed())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{FutureExt, StreamExt};
+
+    use super::{CAPACITY, Mailboxes, Posted};
+
+    /// A full mailbox keeps its order and holds up no other one, and a task that has ended gets a successor.
+    #[test]
+    fn each_key_has_a_bounded_mailbox() {
+        let mut all = Mailboxes::default();
+        let Posted::Opened(orders) = all.post(&"orders", 0) else {
+            panic!("the first message opens no mailbox");
+        };
+        assert!((1..=CAPACITY).all(|number| matches!(all.post(&"orders", number), Posted::Taken)));
+        assert!(matches!(all.post(&"orders", 0), Posted::Full));
+        for _ in 0..2 {
+            assert!(matches!(all.post(&"carts", 0), Posted::Opened(_)));
+        }
+        drop(all);
+        assert_eq!(orders.collect().now_or_never(), Some(Vec::from_iter(0..=CAPACITY)));
+    }
+}

@@ -1,0 +1,42 @@
+//! The clients that dry runs are answered with.
+
+use bloodraven_bus::Connection;
+use bloodraven_controllers::topology_manager::dry_run_requests::DryRunClient;
+use bloodraven_kubernetes::KubernetesStore;
+use bloodraven_ports::StoreError;
+use bloodraven_types::Group;
+use bloodraven_types::preflight::{DryRun, Rights};
+
+use crate::clients::Clients;
+use crate::rights;
+
+/// Asks the programs over the bus, and writes to the API server.
+#[derive(Clone)]
+pub struct DryRuns {
+    connection: Connection,
+    store: KubernetesStore,
+}
+
+impl DryRuns {
+    /// With the clients of this program.
+    pub fn of(clients: &Clients) -> Self {
+        Self {
+            connection: clients.connection.clone(),
+            store: clients.store.clone(),
+        }
+    }
+}
+
+impl DryRunClient for DryRuns {
+    async fn rights(&self, group: &Group) -> Rights {
+        let mut programs = rights::PROGRAMS.to_vec();
+        if group.spec.dragonfly.as_ref().is_some_and(|cache| cache.enabled) {
+            programs.push(rights::CACHE_PROGRAM);
+        }
+        rights::ask(&self.connection, &programs, group).await
+    }
+
+    async fn write(&self, group: &Group, answer: &DryRun) -> Result<(), StoreError> {
+        self.store.write_dry_run(&group.key, &group.uid, answer).await
+    }
+}
