@@ -4,7 +4,7 @@
 #
 # Every site has a network of its own. The network "sites" joins the sites, the controllers and the Service.
 
-# What all of Bloodraven's programs have in common. The image is built, never pulled: nobody else's has this name.
+# What all of Bloodraven's programs have in common. The image is built, never pulled: no published image has this name.
 x-program: &program
   image: ${BLOODRAVEN_IMAGE:-bloodraven:dev}
   build: { context: .., dockerfile: compose/Dockerfile }
@@ -66,7 +66,7 @@ x-settings: &settings
   BLOODRAVEN_BUS__PASSWORD_FILE: /run/bloodraven/nats-password
   BLOODRAVEN_KUBERNETES__NAMESPACE: default
   BLOODRAVEN_LEADER__NAMESPACE: bloodraven-system
-  # With one replica nobody waits for the end of this lease, and a busy machine may take its time.
+  # With one replica no other waits for the end of this lease, and a busy machine may take its time.
   BLOODRAVEN_LEADER__LEASE_DURATION: 30s
   BLOODRAVEN_MYSQL__PASSWORD_FILE: /run/bloodraven/mysql-password
   BLOODRAVEN_MYSQL__REPLICATION_PASSWORD_FILE: /run/bloodraven/replication-password
@@ -412,7 +412,7 @@ services:
     networks: [sites]
     volumes: ["client:/run/bloodraven:ro", "ledger:/ledger"]
     depends_on: { orders-primary: { condition: service_started } }
-  # Clients that know one site only, as one does that still has an old address; they reach it when nobody else does.
+  # Clients that know one site only, as one does that still has an old address; they reach it when the controllers do not.
   client-iad: &stray
     <<: *client
     command: [bloodraven-ledger, write, --endpoint=iad:3306, *password, *ledger, --writers=1, --tick=200ms, --slot=100ms]

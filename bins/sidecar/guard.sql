@@ -25,7 +25,7 @@ CREATE TABLE IF NOT EXISTS bloodraven.lease (
   ends_at DATETIME(6) NOT NULL
 ) ENGINE = InnoDB;
 
--- Nobody can log in to it. SYSTEM_USER is there to end the sessions of administrators whose writes hold the fence up.
+-- No client can log in to it. SYSTEM_USER is there to end the sessions of administrators whose writes hold the fence up.
 CREATE USER IF NOT EXISTS 'bloodraven_guard'@'localhost' ACCOUNT LOCK;
 GRANT SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN, PROCESS, SYSTEM_USER ON *.* TO 'bloodraven_guard'@'localhost';
 GRANT EVENT, SELECT ON bloodraven.* TO 'bloodraven_guard'@'localhost';
@@ -67,7 +67,7 @@ guard: BEGIN
     SET tick = SYSDATE(6);
     SET remaining = remaining - GREATEST(200, TIMESTAMPDIFF(MICROSECOND, last_tick, tick) DIV 1000 + 1);
     SET last_tick = tick;
-    -- Only what is said while this run looks counts: nobody knows how old the first word is, or whether a copy of the data brought it.
+    -- Only what is said while this run looks counts: the guard cannot know how old the first word is, or whether a copy of the data brought it.
     SET renewal = NULL, told = 0;
     SELECT renewals, LEAST(left_ms, TIMESTAMPDIFF(MICROSECOND, tick, ends_at) DIV 1000) INTO renewal, told
       FROM bloodraven.lease WHERE id = 1 AND server_uuid = @@server_uuid;
@@ -87,7 +87,7 @@ guard: BEGIN
       END IF;
       SET GLOBAL offline_mode = ON;
       -- Who is left has privileges. Those who write or have written are ended at once: semi-sync is switched off below, and would let them
-      -- commit what no other site has. Whoever may hold a lock is ended when the fence was refused.
+      -- commit what no other site has. Each session that may hold a lock is ended when the fence was refused.
       BEGIN
         DECLARE is_last INT DEFAULT 0;
         DECLARE others CURSOR FOR SELECT id FROM information_schema.processlist
@@ -140,7 +140,7 @@ guard: BEGIN
       SET is_fencing = 0;
     END IF;
     IF @@GLOBAL.read_only = 1 AND @@GLOBAL.super_read_only = 1 THEN
-      -- Whoever opens the server again has to say anew for how long.
+      -- The program that opens the server again has to say anew for how long.
       SET remaining = 0;
     ELSE
       DO RELEASE_LOCK('bloodraven.fenced');

@@ -1,4 +1,4 @@
-# The API server is gone, and the only site that could take over too. Nobody promises to stay back, so that the primary fences itself when its
+# The API server is gone, and the only site that could take over too. No site promises to stay back, so that the primary fences itself when its
 # lease ends, and takes writes again once the API server is back. report: B45
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos

@@ -1,5 +1,5 @@
 # Every choice of what the primary can lose, alone and together. All of it also one way, refused instead of unanswered, and while its server is
-# busy. A primary that has to stop does so after 10 s: without another in its place nobody could write for the other 20 s. report: B70, B78
+# busy. A primary that has to stop does so after 10 s: without another in its place no client could write for the other 20 s. report: B70, B78
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:

@@ -115,7 +115,7 @@ fn unusable(claimant: &Claimant) -> Option<String> {
 
 /// What is said of a claim that was taken or renewed.
 pub(crate) fn told(group: &Group, claim: &ClaimStatus, renewed: bool, options: &Claim) -> String {
-    let kind = claim.kind.map_or("nobody", ClaimKind::as_str);
+    let kind = claim.kind.map_or("no purpose", ClaimKind::as_str);
     let (key, name, owner, epoch) = (&group.key, &group.key.name, &options.owner, claim.epoch);
     let lapse = match claim.ttl {
         Some(ttl) => format!("it lapses {ttl} after its last renewal"),

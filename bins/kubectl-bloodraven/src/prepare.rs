@@ -258,7 +258,7 @@ async fn carry_out(
     for (number, step) in (1_u32..).zip(plan) {
         println!("step {number} of {} at {}", plan.len(), step.site);
         if let Some(problem) = claim(server, &options.group, claimant).await? {
-            anyhow::bail!("stopped before step {number}, since the sites are somebody else's: {problem}");
+            anyhow::bail!("stopped before step {number}, since a run or another program has the sites: {problem}");
         }
         // Nothing is changed for as long as it is only watched, which may be a day.
         if step.act == Act::WatchViolations {

@@ -91,7 +91,7 @@ mod tests {
             let mut command = Command::new("git");
             command.args(["-c", "user.name=a", "-c", "user.email=a@example.com"]);
             command.args(arguments.split(' ')).current_dir(folder.path());
-            // The settings of whoever runs the tests may ask for signatures.
+            // The developer's own settings may ask for signatures.
             command.env("GIT_CONFIG_GLOBAL", "/dev/null");
             let output = command.env("GIT_COMMITTER_DATE", "1700000007 +0000").output().unwrap();
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

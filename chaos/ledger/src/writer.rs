@@ -82,7 +82,7 @@ impl Writer {
         if self.sleep(self.phase).await && self.write_until_stopped().await.is_err() {
             tracing::error!(
                 writer = self.number.0,
-                "a writer has stopped, its records are taken by nobody"
+                "a writer has stopped, since the store takes no more records"
             );
         }
     }

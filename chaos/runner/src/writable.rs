@@ -1,4 +1,4 @@
-//! Which sites' servers would take writes, asked all the time. With `SemiSync` no client's record says it: a former primary that nobody has
+//! Which sites' servers would take writes, asked all the time. With `SemiSync` no client's record says it: a former primary that no program has
 //! fenced gets no acknowledgement once its followers have turned to another one.
 //!
 //! ```text

@@ -12,7 +12,7 @@ imagePullSecrets: []
 
 # The namespace whose groups are looked after. Default: the release's own.
 groupsNamespace: ""
-# Looks after the groups of every namespace, by ClusterRoles in place of Roles. Whoever may edit a group can then send the controllers'
+# Looks after the groups of every namespace, by ClusterRoles in place of Roles. A user who may edit a group can then send the controllers'
 # MySQL account to any host: see "Who is trusted with what" in k8s/README.md.
 allNamespaces: false
 
@@ -20,7 +20,7 @@ crds:
   # Installs and upgrades the definition of MysqlFailoverGroup. It stays when the release is uninstalled, and your groups with it.
   # One that another release or `kubectl apply` has made is left alone.
   install: true
-  # Says what follows to whoever deletes a group or the definition (Kubernetes 1.30 or later). It comes with the definition, and needs the right to
+  # Says what follows to a user who deletes a group or the definition (Kubernetes 1.30 or later). It comes with the definition, and needs the right to
   # make a ValidatingAdmissionPolicy.
   deletionWarnings: true
   # The DNSEndpoint of external-dns too. external-dns usually brings it itself.
@@ -143,7 +143,7 @@ nats:
       memory: 512Mi
 
 networkPolicies:
-  # Lets nobody but these programs reach NATS, and only metrics and probes reach the programs. What the programs and the sidecars reach
+  # Lets only these programs reach NATS, and only metrics and probes reach the programs. What the programs and the sidecars reach
   # is never restricted: the write lease depends on the API server. Namespaces that refuse what no policy allows need it, for the chart mysql-group too.
   enabled: false
   # Who may read metrics, as NetworkPolicyPeers. Default: everybody.

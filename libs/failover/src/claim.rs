@@ -38,7 +38,7 @@ pub enum Claim {
 impl fmt::Display for Claim {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Free => f.write_str("nobody holds the claim"),
+            Self::Free => f.write_str("the claim is free"),
             Self::Planned { run_id } => write!(f, "planned failover {run_id} holds the claim"),
             Self::Held { run_id } => f.write_str(&described(*run_id)),
             Self::Other { kind, holder } => write!(f, "the claim is held for {kind} by {holder}"),

@@ -97,7 +97,7 @@ pub enum NotYours {
         site: SiteName,
     },
     /// The claim is free.
-    #[error("nobody holds the claim")]
+    #[error("the claim is free")]
     Free,
 }
 

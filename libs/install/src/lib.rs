@@ -177,15 +177,6 @@ fn faketime_file() -> PathBuf {
     Part::Faketime.dir().join("libfaketime.so")
 }
 
-/// The `mysql` command-line client as program and leading arguments.
-///
-/// # Errors
-/// `NotInstalled`.
-pub fn mysql_client() -> Result<Vec<String>, InstallError> {
-    Part::Mysql.check()?;
-    ExtractedTree::of(Part::Mysql)?.command("usr/bin/mysql")
-}
-
 /// The `valkey-cli` command-line client as program and leading arguments.
 ///
 /// # Errors

@@ -54,7 +54,7 @@ mod wall_clock;
 pub use access::MysqlAccount;
 pub use bloodraven_install::{
     InstallError, KUBE_ASSETS_VARIABLE, MYSQL_VARIABLE, Part, Progress, SYSTEM_PACKAGES, SilentProgress, cache_dir,
-    faketime_library, install, kubectl, mysql_client, valkey_client,
+    faketime_library, install, kubectl, valkey_client,
 };
 pub use error::LabError;
 pub use faults::{CallerProxy, Direction, HttpFault, HttpFaultProxy, HttpRule, RuleHandle, TcpFault, TcpFaultProxy};

@@ -56,7 +56,7 @@ impl Attempt {
     pub(crate) fn by_socket(user: &str) -> Self {
         Self {
             user: user.to_owned(),
-            certificate: "which nobody can over a socket: ALTER USER … REQUIRE NONE".to_owned(),
+            certificate: "which no client can over a socket: ALTER USER … REQUIRE NONE".to_owned(),
             way: DOCTOR.to_owned(),
         }
     }

@@ -280,7 +280,7 @@ fn boots_read_only(view: &View<'_>, site: &SiteName, server: &Server) -> Option<
     let finding = if origin == "DYNAMIC" {
         Finding::note("whether it starts read-only cannot be seen: super_read_only was changed while it runs").at(site)
     } else {
-        Finding::warning("it takes writes as soon as it is started, whoever is the primary then").at(site)
+        Finding::warning("it takes writes as soon as it is started, whichever site is the primary then").at(site)
     };
     let is_opened_again = view.survey.looked_after && (server.has_sidecar || !view.has_lease());
     if view.primary.is_none() || view.is_primary(site) && !is_opened_again {

@@ -34,7 +34,7 @@ pub trait Responder: Clone + Send + Sync + 'static {
 }
 
 /// Serves until its future is dropped.
-pub async fn serve(listener: TcpListener, credentials: Credentials, group: GroupKey, desk: impl Responder) {
+pub async fn serve(listener: TcpListener, credentials: Credentials, group: GroupKey, responder: impl Responder) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS));
     let mut connections = tokio::task::JoinSet::new();
     loop {
@@ -44,10 +44,10 @@ pub async fn serve(listener: TcpListener, credentials: Credentials, group: Group
         };
         match listener.accept().await {
             Ok((stream, _)) => {
-                let (group, desk) = (group.clone(), desk.clone());
+                let (group, responder) = (group.clone(), responder.clone());
                 let acceptor = TlsAcceptor::from(credentials.server());
                 connections.spawn(async move {
-                    let served = connection(stream, &acceptor, &group, desk);
+                    let served = connection(stream, &acceptor, &group, responder);
                     match tokio::time::timeout(PATIENCE, served).await {
                         Ok(Ok(())) | Err(_) => {}
                         Ok(Err(error)) => tracing::debug!(error, "a connection to the sidecar was refused or broke"),
@@ -67,7 +67,7 @@ async fn connection(
     stream: TcpStream,
     acceptor: &TlsAcceptor,
     group: &GroupKey,
-    desk: impl Responder,
+    responder: impl Responder,
 ) -> Result<(), String> {
     let stream = acceptor.accept(stream).await.map_err(|error| error.to_string())?;
     let peer: Option<CertificateDer<'static>> = stream
@@ -77,8 +77,8 @@ async fn connection(
         .and_then(|chain| chain.first().cloned().map(CertificateDer::into_owned));
     let peer = Arc::new(peer);
     let service = service_fn(|request: http::Request<Incoming>| {
-        let (peer, group, desk) = (Arc::clone(&peer), group.clone(), desk.clone());
-        async move { Ok::<_, Infallible>(respond(request, peer.as_ref().as_ref(), &group, desk).await) }
+        let (peer, group, responder) = (Arc::clone(&peer), group.clone(), responder.clone());
+        async move { Ok::<_, Infallible>(respond(request, peer.as_ref().as_ref(), &group, responder).await) }
     });
     hyper::server::conn::http1::Builder::new()
         .serve_connection(TokioIo::new(stream), service)
@@ -90,7 +90,7 @@ async fn respond(
     request: http::Request<Incoming>,
     peer: Option<&CertificateDer<'_>>,
     group: &GroupKey,
-    desk: impl Responder,
+    responder: impl Responder,
 ) -> Response<Full<Bytes>> {
     let (method, path) = (request.method().clone(), request.uri().path().to_owned());
     let Ok(body) = Limited::new(request.into_body(), BODY_LIMIT).collect().await else {
@@ -100,7 +100,7 @@ async fn respond(
         Ok(asked) => asked,
         Err((status, detail)) => return refusal(status, &detail),
     };
-    match desk.answer(asked).await {
+    match responder.answer(asked).await {
         Answer::Promise(promise) => response(StatusCode::OK, &promise),
         Answer::Consented(consented) => response(
             StatusCode::OK,

@@ -24,7 +24,7 @@ pub struct Sleep {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Stalled {
     /// No task waits for anything that can still come.
-    #[error("at {at:?} everybody waits for something that nobody will do")]
+    #[error("at {at:?} every task waits for something that no task will do")]
     Deadlock {
         /// When.
         at: Duration,

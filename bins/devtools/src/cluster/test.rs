@@ -64,7 +64,7 @@ pub(super) fn run(client: &Client, images: &Images) -> anyhow::Result<()> {
         "every acknowledged write is there",
         writer.judge().map(|count| format!(": {count}")),
     )?;
-    step("whoever deletes the group is warned", steps.warn())?;
+    step("a user who deletes the group is warned", steps.warn())?;
     step("everything is uninstalled", steps.uninstall())
 }
 

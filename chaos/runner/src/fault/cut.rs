@@ -78,7 +78,7 @@ pub(super) fn prepare(
     let mut targets = containers(project, names.iter().map(String::as_str))?;
     targets.retain(|target| sources.iter().all(|source| source.service != target.service));
     if targets.is_empty() {
-        bail!("it names no target, and a host that reaches nobody at all could not be looked at");
+        bail!("it names no target, and a host that reaches no other could not be looked at");
     }
     let pairs = sources
         .iter()

@@ -9,7 +9,7 @@ use anyhow::{anyhow, bail};
 use super::Breakage;
 use crate::scenario::object::StressChaos;
 
-/// Loops for each processor, so that nobody else has one alone.
+/// Loops for each processor, so that no other process has one alone.
 const EACH: usize = 2;
 
 /// Busy loops.

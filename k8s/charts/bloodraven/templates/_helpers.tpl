@@ -63,7 +63,7 @@ publisher: {}
 
 {{/*
 How followers check a source that they are pointed at: a dict of `root` and the program's `name`. Without a word of it they check as the programs
-do, by the authority's path that the programs have; the servers of the chart mysql-group have that file too. Nobody knows where other servers
+do, by the authority's path that the programs have; the servers of the chart mysql-group have that file too. The chart cannot know where other servers
 have theirs.
 */}}
 {{- define "bloodraven.replicationTls" -}}
@@ -164,7 +164,7 @@ have theirs.
 {{- range $place, $keys := $settings -}}
 {{- range $key, $_ := $keys -}}
 {{- if hasSuffix "password" $key -}}
-{{- fail (printf "%s.%s: whoever may see pods would read it there. Name a Secret in mysql.existingSecret or bus.existingSecret" $place $key) -}}
+{{- fail (printf "%s.%s: every user who may see pods would read it there. Name a Secret in mysql.existingSecret or bus.existingSecret" $place $key) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

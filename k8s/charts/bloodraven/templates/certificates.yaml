@@ -18,7 +18,7 @@ spec:
   selfSigned: {}
 {{- end }}
 {{- range $authorities }}
-{{- /* One that Helm has made stays: cert-manager would replace its key, and nobody would trust the servers' certificates any more. */}}
+{{- /* One that Helm has made stays: cert-manager would replace its key, and no program would trust the servers' certificates any more. */}}
 {{- $found := lookup "v1" "Secret" $.Release.Namespace (printf "%s-%s" $fullname .) }}
 {{- if or (not $found) (dig "metadata" "annotations" "cert-manager.io/certificate-name" "" $found) }}
 ---

@@ -1,5 +1,5 @@
 {{- /*
-What follows is said to whoever deletes a group or the definition of all groups. It only warns: no program has to answer, and nothing is ever kept
+What follows is said to a user who deletes a group or the definition of all groups. It only warns: no program has to answer, and nothing is ever kept
 from being deleted. These objects belong to no namespace, so they come with the definition. API servers before 1.30 do not know them.
 */ -}}
 {{- $name := "mysqlfailovergroups.shipstream.io" -}}

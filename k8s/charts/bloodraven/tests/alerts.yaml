@@ -120,7 +120,7 @@ tests:
         alertname: MysqlFailoverStuck
         exp_alerts: []
 
-  - name: A replica that has stopped is told, and so is one that needs a copy; neither a primary, which replicates from nobody, nor a site that gets its copy is.
+  - name: A replica that has stopped is told, and so is one that needs a copy; neither a primary, which replicates from no site, nor a site that gets its copy is.
     interval: 1m
     input_series:
       - series: bloodraven_leader{job="b", instance="1", binary="topology-manager"}

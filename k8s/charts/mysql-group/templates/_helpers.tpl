@@ -127,7 +127,7 @@ under its own id, so an id that was another server's would lose writes. All are 
 {{- end -}}
 {{- range $key, $_ := .Values.sidecar.settings -}}
 {{- if hasSuffix "password" $key -}}
-{{- fail (printf "sidecar.settings.%s: whoever may see pods would read it there. The sidecar has its password from accounts.existingSecret" $key) -}}
+{{- fail (printf "sidecar.settings.%s: every user who may see pods would read it there. The sidecar has its password from accounts.existingSecret" $key) -}}
 {{- end -}}
 {{- end -}}
 {{- if hasKey .Values.spec "sites" -}}

@@ -81,7 +81,7 @@ spec:
           image: {{ include "mysql-group.image" (dict "image" $.Values.cache.image) | quote }}
           imagePullPolicy: {{ $.Values.cache.image.pullPolicy | quote }}
           # A leading server that came back empty would wipe its replicas: it keeps its data on disk. Valkey overwrites its arguments once it has
-          # read them, so that nobody finds the password among them.
+          # read them, so that no user finds the password among them.
           command: [valkey-server]
           args: [--port, "6379", --dir, /data, --appendonly, "yes", --protected-mode, "no", --repl-diskless-sync-delay, "0",
                  --requirepass, $(PASSWORD), --primaryauth, $(PASSWORD)]

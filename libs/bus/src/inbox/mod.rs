@@ -69,7 +69,7 @@ pub struct Delivery {
 }
 
 impl Inbox {
-    /// Begins to listen. The consumer, and the stream by its keeper, are made in the background, now and whenever they are gone.
+    /// Begins to listen. The consumer, and the stream by the status writer, are made in the background, now and whenever they are gone.
     ///
     /// # Errors
     /// When the client takes no subscription, which is only so once it is closed.

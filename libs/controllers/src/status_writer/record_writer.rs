@@ -49,7 +49,7 @@ pub struct RecordWriter<S: GroupStore, B: Bus, C: Clock> {
     /// What is told once, and what is tried at its own pace.
     seen: Seen,
     /// What was found before the record asked for it.
-    ahead: Prefetched,
+    prefetched: Prefetched,
     /// What waits for it.
     pending: PendingFacts,
     /// Has a server looked at for it.
@@ -68,7 +68,7 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
             holds: HoldWatch::default(),
             claim: ClaimWatch::default(),
             seen: Seen::default(),
-            ahead: Prefetched::default(),
+            prefetched: Prefetched::default(),
             pending: PendingFacts::default(),
             looks: None,
         }
@@ -162,7 +162,7 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
                 Ok(group) => group,
                 Err(kept) => return kept,
             };
-            if self.too_soon(&group, &input) || self.ahead.keep(&group, &input, self.record.clock.monotonic()) {
+            if self.too_soon(&group, &input) || self.prefetched.keep(&group, &input, self.record.clock.monotonic()) {
                 return Handled::Done;
             }
             let verdict = match sign {
@@ -254,10 +254,10 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
     fn found_already(&mut self, committed: &Group) -> Option<Input> {
         for pending in self.pending.take() {
             if is_about(RunRef::of(committed), &pending.about) {
-                self.ahead.overheard(committed, pending);
+                self.prefetched.keep_pending(committed, pending);
             }
         }
-        self.ahead.due(committed, self.record.clock.monotonic())
+        self.prefetched.due(committed, self.record.clock.monotonic())
     }
 
     fn remember(&mut self, committed: Group) {

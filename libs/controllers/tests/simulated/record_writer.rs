@@ -434,7 +434,7 @@ fn a_fence_has_healed_when_its_server_says_so() {
 /// The process that tells of requests sees the annotation before the record writer does: a request, and its withdrawal, are judged by the
 /// object as it is and not by the record writer's older copy of it. spec: PF-ADM-03, PF-REQ-07
 #[test]
-fn a_request_that_the_keeper_has_not_seen_yet_is_taken_in() {
+fn a_request_that_the_writer_has_not_seen_yet_is_taken_in() {
     let world = Setting::new(14).build();
     let mut writer = world.writer();
     world.run(writer.feed(Input::Tick)).unwrap();

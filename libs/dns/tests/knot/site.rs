@@ -103,7 +103,7 @@ impl Site {
         own.map(str::to_owned).collect()
     }
 
-    /// Changes the zone as its keeper would.
+    /// Changes the zone as its administrator would.
     pub(crate) fn by_hand(&self, [verb, record]: [&str; 2]) {
         let words = [verb, "example.com"].into_iter().chain(record.split(' '));
         self.lab.knotc(&["zone-begin", "example.com"]).unwrap();

@@ -65,7 +65,7 @@ pub(super) fn drained_now(group: &Group, run: &EmergencyFailover, drained: &Rela
 }
 
 /// The target is given up when its role in the current spec is no candidate's any more (report B61), and when an administrator has chosen another
-/// site, so that nobody has to wait for an hour of transactions that are still to be applied.
+/// site, so that clients do not have to wait for an hour of transactions that are still to be applied.
 pub(super) fn still_draining(group: &Group, run: &EmergencyFailover, now: Timestamp) -> Verdict {
     let Some(target) = &run.target_site else {
         return Verdict::nothing();

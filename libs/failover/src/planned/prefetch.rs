@@ -56,7 +56,7 @@ fn deadline(run: &PlannedFailover, drain_start: Timestamp) -> Timestamp {
 
 /// Whether `input` is what a later phase of the run waits for. Only what lets the run go on is worth keeping: whatever stands in its
 /// way is found again by the phase, which knows how long to wait for it.
-pub fn is_ahead(run: &PlannedFailover, input: &Input) -> bool {
+pub fn is_prefetched(run: &PlannedFailover, input: &Input) -> bool {
     matches!(
         (input, run.phase),
         (Input::CatchUp(CatchUpFact::CaughtUp(_)), Phase::Draining)

@@ -20,11 +20,11 @@ use crate::cluster::Cluster;
 async fn a_hold_is_ended_only_as_it_was_watched() {
     let cluster = Cluster::up("holds").await;
     let key = cluster.create_example();
-    let keeper = cluster.store("bloodraven-status-writer").await;
+    let writer = cluster.store("bloodraven-status-writer").await;
     let admission = cluster.client("bloodraven-admission").await;
     let leases: Api<Lease> = Api::namespaced(cluster.client("bloodraven-deployer").await, &key.namespace);
-    let group = keeper.get(&key).await.unwrap();
-    assert!(keeper.deployment_holds(&group).await.unwrap().is_empty());
+    let group = writer.get(&key).await.unwrap();
+    assert!(writer.deployment_holds(&group).await.unwrap().is_empty());
 
     let request = HoldRequest {
         operation: "deploy".to_owned(),
@@ -44,7 +44,7 @@ async fn a_hold_is_ended_only_as_it_was_watched() {
         panic!("{listed:?}")
     };
     let [watched] = all.as_slice() else { panic!("{all:?}") };
-    assert_eq!(keeper.deployment_holds(&group).await.unwrap(), all);
+    assert_eq!(writer.deployment_holds(&group).await.unwrap(), all);
 
     let renewed = request.renewed(first, now);
     leases
@@ -52,18 +52,18 @@ async fn a_hold_is_ended_only_as_it_was_watched() {
         .await
         .unwrap();
     assert_eq!(admission.end_hold(watched).await, Ok(false), "it was renewed meanwhile");
-    let standing = keeper.deployment_holds(&group).await.unwrap();
+    let standing = writer.deployment_holds(&group).await.unwrap();
     assert_eq!(standing.len(), 1);
     assert_ne!(standing[0].resource_version, watched.resource_version);
 
     let mut again = group.clone();
     again.uid = ObjectUid::new("another");
-    let inherited = keeper.deployment_holds(&again).await.unwrap();
+    let inherited = writer.deployment_holds(&again).await.unwrap();
     assert!(inherited.is_empty(), "a group made again inherits no hold");
 
     assert_eq!(admission.end_hold(&standing[0]).await, Ok(true));
     assert_eq!(admission.end_hold(&standing[0]).await, Ok(false), "it is gone");
-    assert!(keeper.deployment_holds(&group).await.unwrap().is_empty());
+    assert!(writer.deployment_holds(&group).await.unwrap().is_empty());
     let gone = async {
         loop {
             if let Some(HoldEvent::Deleted { uid, group }) = events.next().await {

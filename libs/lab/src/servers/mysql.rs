@@ -153,7 +153,7 @@ innodb_buffer_pool_size=64M
 loose_innodb_redo_log_capacity=32M
 innodb_log_buffer_size=1M
 # A server without writes, as all are during a failover, would write its changed pages out at full speed, and share the machine with
-# whoever has to end that state.
+# the programs that have to end that state.
 innodb_idle_flush_pct=0
 innodb_max_dirty_pages_pct_lwm=0
 innodb_temp_data_file_path=ibtmp1:12M:autoextend

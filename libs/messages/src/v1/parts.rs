@@ -30,7 +30,7 @@ pub enum Role {
     Reader,
 }
 
-/// Every part; nobody else has a place on the bus.
+/// Every part; no other client has a place on the bus.
 pub static PARTS: [Part; 9] = [
     Part {
         program: "admission",

@@ -1,7 +1,7 @@
 //! What each program may do at NATS: the subjects of its part and no others, and the server's configuration that says so.
 //!
 //! A program that could change the stream, or read it past its consumer, could have the server itself publish a command. So only the
-//! program that gives the commands keeps the stream, and nobody has the subjects of `DIRECT.GET`.
+//! program that gives the commands keeps the stream, and no user has the subjects of `DIRECT.GET`.
 
 use std::fmt::{self, Write as _};
 
@@ -219,7 +219,7 @@ mod tests {
         }
     }
 
-    /// Nobody hears what others are answered.
+    /// No program hears what others are answered.
     #[test]
     fn answers_are_heard_by_who_has_asked() {
         for part in &PARTS {

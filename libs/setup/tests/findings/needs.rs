@@ -158,7 +158,7 @@ fn what_is_left_to_people() {
     }
 }
 
-/// What no other test comes to is a finding too, and whoever reads it is told what to type: the survey of these servers asks for a command in each.
+/// What no other test comes to is a finding too, and the administrator is told what to type: the survey of these servers asks for a command in each.
 #[test]
 fn each_finding_names_its_command() {
     type Change = fn(&mut Server);

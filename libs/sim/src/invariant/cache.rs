@@ -89,7 +89,7 @@ impl SimCaches {
         let group = self.world.group();
         let mut caches = self.state();
         if claim::holder(&group) != Claim::Free && !announced_before_the_run(&group) {
-            caches.violate("a replica is set free while somebody owns the group");
+            caches.violate("a replica is set free while a run or a program owns the group");
         }
         let Some(master) = caches.servers.get(replica).and_then(|server| server.follows.clone()) else {
             return;

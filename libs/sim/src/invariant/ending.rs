@@ -51,7 +51,7 @@ impl WorldState {
                     lies.push(format!("nothing was written, and \"{target}\" takes writes"));
                 }
                 if result.warnings.contains(&Warning::FenceNotAttributable) && self.fence_is_own(run) {
-                    lies.push("the fence is the run's own, and nobody else had authority".to_owned());
+                    lies.push("the fence is the run's own, and no other site had authority".to_owned());
                 }
             }
             Outcome::NotStarted => {

@@ -101,7 +101,7 @@ impl WorldState {
         if observed(before) != observed(after) || before.spec != after.spec {
             self.violate(
                 Invariant::Conditioned,
-                "the keeper's write undoes what others wrote meanwhile",
+                "the status writer's write undoes what others wrote meanwhile",
             );
         }
     }

@@ -67,7 +67,7 @@ impl WorldState {
         if !call.by.is_empty() && wanted.is_some() && waits_for.is_none() {
             self.violate(
                 Invariant::Protected,
-                format_args!("\"{}\" is opened and its commits wait for nobody", call.site),
+                format_args!("\"{}\" is opened and its commits wait for no site", call.site),
             );
         }
     }

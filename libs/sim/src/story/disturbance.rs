@@ -254,7 +254,7 @@ impl fmt::Display for What {
             Self::Process(name, what) => write!(f, "{name} {what:?}"),
             Self::Cut(from, to, length) => write!(f, "nothing gets from {from:?} to {to:?} for {length:?}"),
             Self::BusWiped => f.write_str("the bus is wiped"),
-            Self::UntrueLoss => f.write_str("somebody tells that the primary is lost"),
+            Self::UntrueLoss => f.write_str("a false fact tells that the primary is lost"),
             Self::OldLoss => f.write_str("an old message tells that the primary is lost"),
             Self::Api(what) => write!(f, "API server {what:?}"),
             Self::Server(site, what) => write!(f, "server of \"{site}\" {what:?}"),

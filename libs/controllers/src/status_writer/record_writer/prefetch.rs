@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bloodraven_failover::Input;
 use bloodraven_failover::claim;
-use bloodraven_failover::planned::prefetch::{LOOK_HOLDS_FOR, is_ahead, is_due};
+use bloodraven_failover::planned::prefetch::{LOOK_HOLDS_FOR, is_due, is_prefetched};
 use bloodraven_types::{Fact, Group, RunId, RunRef};
 
 /// How many facts a record writer can have a use for during one write: there are two kinds of them.
@@ -65,18 +65,18 @@ struct Look {
 impl Prefetched {
     /// Keeps what a later phase of the group's run waits for. Whether it was that.
     pub(super) fn keep(&mut self, group: &Group, input: &Input, now: Duration) -> bool {
-        let Some(run) = claim::live_run(group).filter(|run| is_ahead(run, input)) else {
+        let Some(run) = claim::live_run(group).filter(|run| is_prefetched(run, input)) else {
             return false;
         };
         self.put(run.run_id, input.clone(), now);
         true
     }
 
-    /// Keeps what was overheard about the group's run, if it waits for that now or later.
-    pub(super) fn overheard(&mut self, group: &Group, pending: Pending) {
+    /// Keeps a pending fact about the group's run, if it waits for that now or later.
+    pub(super) fn keep_pending(&mut self, group: &Group, pending: Pending) {
         let Some(run) = claim::live_run(group) else { return };
         if let Some(input) = Input::from_fact(run.run_id, pending.fact)
-            && (is_due(run, &input) || is_ahead(run, &input))
+            && (is_due(run, &input) || is_prefetched(run, &input))
         {
             self.put(run.run_id, input, pending.at);
         }

@@ -126,7 +126,7 @@ impl Caches {
         self.mysql_moved()
     }
 
-    /// A look, whose status is written as its executor writes it.
+    /// A look, whose status is written as the cache's promoter writes it.
     pub(crate) fn look(&mut self) -> CachePlan {
         self.now += 1;
         let plan = self.topology.look(&self.group, &self.looks, at(self.now));
