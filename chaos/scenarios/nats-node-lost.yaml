@@ -9,7 +9,7 @@ metadata:
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
-    chaos.bloodraven.shipstream.io/without-a-writer: 15s
+    chaos.bloodraven.shipstream.io/without-a-writer: 20s
     chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 5s
     chaos.bloodraven.shipstream.io/runs-end: Succeeded
     chaos.bloodraven.shipstream.io/during: planned-failover, fencing, promoting, rest, emergency
@@ -19,4 +19,4 @@ spec:
   action: pod-failure
   mode: one
   selector: { labelSelectors: { app.kubernetes.io/component: nats } }
-  duration: 20s
+  duration: 25s
