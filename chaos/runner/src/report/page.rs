@@ -39,8 +39,9 @@ fn summary(outcomes: &[Outcome], took: Duration) -> String {
     let sum = |value: fn(&Verdict) -> f64| verdicts().map(value).fold(0.0, |sum, value| sum + value);
     format!(
         "<p>{passed} of {} passed. All of it took {:.0} minutes. Without a writer: half of them at most {:.1} s, 99 of 100 at most {:.1} s. \
-         Two writers: {:.3} s in sum. Acknowledged writes gone: {}, replaced by others: {}.</p>\n\
-         <p>Green bars: writes that a site acknowledged; the line below them: its server was open for writes. Blue: it has the write lease, by the API server. Yellow: something \
+         Two writers: {:.3} s in sum. Acknowledged writes gone: {}, stolen (their id is another row's): {}. \
+         A scenario passes with such writes only after an emergency with Async, and only with as many as the lost primary reports.</p>\n\
+         <p>Green bars: writes that a site acknowledged; the thick line below them: its server was open for writes. Blue: it has the write lease, by the API server. Yellow: something \
          is broken. Red: two sites took writes at once.</p>",
         outcomes.len(),
         took.as_secs_f64() / 60.0,
