@@ -15,7 +15,7 @@ use bloodraven_types::words::OnCooldown;
 use bloodraven_types::{EventReason, Fact, Group, Outcome, Phase, PlannedFailover, Reason, Revision, RunRef, SiteName};
 
 use crate::common::ending;
-use crate::story::{play, until_ended};
+use crate::story::{WRITES_AT_START, play, until_ended};
 
 const INTERLEAVINGS: u64 = 1_000;
 
@@ -35,8 +35,10 @@ fn until_quiet(world: &World, user: impl Future<Output = ()>) -> Group {
 #[test]
 fn a_value_written_meanwhile_survives() {
     let world = Setting::new(1).build();
-    // The first write begins the run, the second one removes the annotation.
-    world.at_later(FaultPoint::BeforeWrite, 1, |state| state.annotate(Some(PEER)));
+    // The run's first write begins it, the second one removes the annotation.
+    world.at_later(FaultPoint::BeforeWrite, WRITES_AT_START + 1, |state| {
+        state.annotate(Some(PEER))
+    });
     let group = until_quiet(&world, async { world.state().annotate(Some(TARGET)) });
     let journal = world.journal();
     assert_eq!(ending(&group), (Outcome::Succeeded, None));

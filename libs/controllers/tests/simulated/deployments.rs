@@ -15,7 +15,7 @@ use bloodraven_types::{
 };
 
 use crate::common::ending;
-use crate::story::{play, until_ended};
+use crate::story::{WRITES_AT_START, play, until_ended};
 
 fn hold(group: &Group, version: &str) -> DeploymentHold {
     DeploymentHold {
@@ -88,7 +88,9 @@ fn no_claim_is_granted_under_a_hold() {
             let case = format!("{moment:?} {number}");
             let world = Setting::new(43).build();
             let group = world.group();
-            world.at_later(moment, number, move |state| state.api.holds = vec![hold(&group, "1")]);
+            world.at_later(moment, WRITES_AT_START + number, move |state| {
+                state.api.holds = vec![hold(&group, "1")]
+            });
             let group = play(&world, async {
                 world.state().annotate(Some(TARGET));
                 world.time.sleep(Duration::from_secs(60)).await;
@@ -132,7 +134,7 @@ fn another_claimant_and_a_run_never_both_hold_the_claim() {
             let case = format!("{moment:?} {number}");
             let world = Setting::new(53).build();
             let now = world.wall_clock();
-            world.at_later(moment, number, move |state| {
+            world.at_later(moment, WRITES_AT_START + number, move |state| {
                 state.edit(|group| {
                     if let Ok(taken) = claimant::take(group, &updater(), now) {
                         group.status = taken.status;

@@ -9,6 +9,9 @@ use bloodraven_types::{Group, Outcome, Phase, SiteName, annotation};
 
 use crate::common::ending;
 
+/// How often a status writer writes before any run: once, for the conditions of the group that its watch lists.
+pub(crate) const WRITES_AT_START: u32 = 1;
+
 /// Tells a story with every process of a deployment at work beside it.
 pub(crate) fn play<T>(world: &World, story: impl Future<Output = T>) -> T {
     let processes = Processes::new(world, Plan::default());
