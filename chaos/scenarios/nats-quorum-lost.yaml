@@ -9,8 +9,9 @@ metadata:
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
     chaos.bloodraven.shipstream.io/without-a-writer: 20s
+    chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 5s
     chaos.bloodraven.shipstream.io/runs-end: Succeeded
-    chaos.bloodraven.shipstream.io/during: fencing, waiting-for-lag, promoting, rolling-back, emergency-surveying
+    chaos.bloodraven.shipstream.io/during: fencing, waiting-for-lag, promoting, rolling-back, emergency-surveying, rest
     chaos.bloodraven.shipstream.io/shapes: as-written, frozen
     chaos.bloodraven.shipstream.io/matrix: planned-failover, emergency
 spec:

@@ -11,10 +11,9 @@ use bloodraven_xtask::Workspace;
 use serde_json::{Map, Value, json};
 
 use crate::outcome::{Outcome, Result, Verdict};
-use crate::play::play;
 use crate::playground::{ComposeGroup, Extras};
 use crate::scenario::{Bounds, Scenario};
-use crate::suite::{report_folder, with_group};
+use crate::suite::{play_until_shown, report_folder, with_group};
 use crate::{SCENARIOS, report};
 
 /// The scenario that all three play.
@@ -59,17 +58,13 @@ pub(crate) fn run(workspace: &Workspace, json: Option<&Path>) -> anyhow::Result<
         for variant in &VARIANTS {
             println!("\n== {}", variant.name);
             variant.prepare(&group).await?;
-            let folder = project.folder().join(variant.name);
-            std::fs::create_dir_all(&folder).with_context(|| format!("making {}", folder.display()))?;
-            let begun = Instant::now();
-            let mut outcome = play(&group, &variant.of(&scenario), &folder).await?;
-            outcome.took_s = begun.elapsed().as_secs_f64();
+            let outcome = play_until_shown(project, &variant.of(&scenario), true).await;
             println!("{}", outcome.table);
             outcomes.push(outcome);
         }
         Ok(outcomes)
     })?;
-    let page = report::write(&report_folder(workspace), &outcomes, began.elapsed())?;
+    let page = report::write(&report_folder(workspace).join(SCENARIO), &outcomes, began.elapsed())?;
     println!("\n{}", page.display());
     outcomes.iter().for_each(|outcome| println!("{outcome}"));
     if let Some(path) = json {

@@ -34,7 +34,7 @@ pub(crate) fn needs(view: &View<'_>) -> Vec<Need> {
         .filter_map(|site| Some(format!("{site} has {}", servers.get(*site).map(mode)?)))
         .collect();
     let finding = Finding::error(format!(
-        "gtid_mode and {ENFORCE} are not ON everywhere ({}): rows without a GTID are in no set, and a failover would not miss them",
+        "gtid_mode and {ENFORCE} are not ON everywhere ({}): rows without a GTID are in no set, and a failover would not notice their loss",
         names.join(", ")
     ));
     let strangers = strangers(view);

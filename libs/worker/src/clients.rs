@@ -69,7 +69,7 @@ impl LeaderDeadline {
 }
 
 impl Clients {
-    /// Connects to the bus and the API server, and keeps the readiness check `bus` true to a round trip.
+    /// Connects to the bus and the API server, and keeps the readiness check `bus` true to the connection.
     ///
     /// # Errors
     /// When the configuration makes no client.

@@ -31,7 +31,7 @@ pub(crate) async fn follow_bus(connection: &Connection, ready: &ReadinessCheck) 
             ready.ready();
             BUS_CHECK
         } else {
-            let silence = || "the bus does not answer a round trip".to_owned();
+            let silence = || "the bus does not answer".to_owned();
             ready.unready(told.clone().unwrap_or_else(silence));
             BUS_RETRY
         };

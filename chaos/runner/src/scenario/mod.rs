@@ -157,6 +157,9 @@ impl Scenario {
         let subsets = said("subsets").map_or(Ok(false), yes_or_no)?;
         let at_rest = said("without-a-writer-at-rest").map(duration).transpose()?;
         let harmless = harmless_subsets(said("harmless"), &objects)?;
+        if !subsets && !harmless.is_empty() {
+            bail!("{PREFIX}harmless names subsets, and none is played without {PREFIX}subsets");
+        }
         let as_written = Self {
             name: name.to_owned(),
             objects,

@@ -93,6 +93,7 @@ fn mistakes_are_named() {
         ("/gone:", "/lost:", "lost is unknown"),
         ("backup-lock", "backups", "backups"),
         ("harmless: one", "harmless: one; three", "three"),
+        ("subsets: \"true\"", "subsets: \"false\"", "harmless"),
         ("25s", "soon", "soon"),
         ("duration: 20s", "device: eth0", "device"),
         (", duration: 20s", "", "duration"),
