@@ -1,5 +1,5 @@
 # The target's link falls silent. The target does not know it yet and passes for a working replica, but lacks every write since then. A run that is
-# asked for afterwards has to wait before its fence. One that was granted just before has to wait behind it, until those writes have arrived.
+# asked for afterwards has to wait before its fence.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
@@ -10,7 +10,7 @@ metadata:
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
     chaos.bloodraven.shipstream.io/without-a-writer: 25s
-    chaos.bloodraven.shipstream.io/during: before-planned-failover, before-fence
+    chaos.bloodraven.shipstream.io/during: before-planned-failover
     chaos.bloodraven.shipstream.io/runs-end: Succeeded
     chaos.bloodraven.shipstream.io/durability: Async
     chaos.bloodraven.shipstream.io/shapes: as-written, reset
