@@ -1,4 +1,5 @@
 # Others keep the processors busy while the role is moved.
+# At rest the fault must not cause a failover.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: StressChaos
 metadata:
@@ -9,7 +10,8 @@ metadata:
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
     chaos.bloodraven.shipstream.io/without-a-writer: 20s
-    chaos.bloodraven.shipstream.io/during: planned-failover, emergency
+    chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 20s
+    chaos.bloodraven.shipstream.io/during: planned-failover, emergency, rest
 spec:
   mode: all
   selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: mysql, shipstream.io/role: primary } }

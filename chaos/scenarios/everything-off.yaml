@@ -1,4 +1,4 @@
-# Everything loses power within moments: sites, caches, controllers, NATS and the control plane. ord stays away for longer.
+# Everything loses power within moments: sites, caches, controllers, NATS and the control plane. ord stays away for longer than clients may wait.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:
@@ -8,7 +8,7 @@ metadata:
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
-    chaos.bloodraven.shipstream.io/without-a-writer: 90s
+    chaos.bloodraven.shipstream.io/without-a-writer: 60s
 spec:
   action: pod-failure
   mode: all
@@ -85,4 +85,4 @@ spec:
   action: pod-failure
   mode: all
   selector: { labelSelectors: { app.kubernetes.io/instance: orders, shipstream.io/site: ord } }
-  duration: 30s
+  duration: 65s

@@ -1,4 +1,5 @@
 # The link between the sites is narrow, and the role is moved over it.
+# At rest the fault must not cause a failover.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
@@ -9,8 +10,9 @@ metadata:
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
     chaos.bloodraven.shipstream.io/without-a-writer: 15s
+    chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 15s
     chaos.bloodraven.shipstream.io/runs-end: Succeeded
-    chaos.bloodraven.shipstream.io/during: planned-failover
+    chaos.bloodraven.shipstream.io/during: planned-failover, rest
 spec:
   action: bandwidth
   mode: all

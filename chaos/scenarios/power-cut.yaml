@@ -1,4 +1,4 @@
-# Every site loses power at the same moment, and ord stays away for longer.
+# Every site loses power at the same moment, and ord stays away for longer than clients may wait.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:
@@ -8,7 +8,7 @@ metadata:
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
-    chaos.bloodraven.shipstream.io/without-a-writer: 45s
+    chaos.bloodraven.shipstream.io/without-a-writer: 35s
 spec:
   action: pod-failure
   mode: all
@@ -37,4 +37,4 @@ spec:
   action: pod-failure
   mode: all
   selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: mysql, shipstream.io/site: ord } }
-  duration: 30s
+  duration: 40s

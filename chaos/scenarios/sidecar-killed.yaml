@@ -1,5 +1,5 @@
-# The primary's sidecar ends, and is started again within its lease. On Kubernetes from 1.29 on the chart's sidecar is an init container, which
-# Chaos Mesh does not find.
+# The primary's sidecar ends in the middle of a run, or stays away for longer than its lease. On Kubernetes from 1.29 on the chart's sidecar is
+# an init container, which Chaos Mesh does not find.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:
@@ -14,7 +14,6 @@ metadata:
     chaos.bloodraven.shipstream.io/shapes: as-written, stopped, frozen
     chaos.bloodraven.shipstream.io/away: 15s
     chaos.bloodraven.shipstream.io/matrix: planned-failover
-    chaos.bloodraven.shipstream.io/loads: none, backup-lock, long-write
 spec:
   action: container-kill
   mode: all

@@ -1,5 +1,6 @@
 # What iad sends to the other sites takes longer, and the role is moved over that link, also six times in a row. Who still has the
 # old address must not write there. report: B69
+# At rest the fault must not cause a failover.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
@@ -10,8 +11,9 @@ metadata:
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
     chaos.bloodraven.shipstream.io/without-a-writer: 15s
+    chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 15s
     chaos.bloodraven.shipstream.io/runs-end: Succeeded
-    chaos.bloodraven.shipstream.io/during: planned-failover, 6-failovers
+    chaos.bloodraven.shipstream.io/during: planned-failover, 6-failovers, rest
 spec:
   action: delay
   mode: all

@@ -29,13 +29,18 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const INTERVAL: Duration = Duration::from_millis(50);
 /// How long a server may take to answer before it counts as lost.
 const ANSWER: Duration = Duration::from_secs(5);
+/// How long most clients wait for the answer to a write. Then they connect anew, and so find a site that has taken over.
+const SHORT_WAIT: Duration = Duration::from_secs(1);
+/// How long one client waits for it: longer than a cut lasts. A commit that waits for another site behind the cut is answered only when the
+/// fence or the healed link lets it go, and a false OK there would reach no other client.
+const LONG_WAIT: Duration = Duration::from_secs(90);
 
 /// Clients at work.
 pub(crate) struct Clients {
     /// They come by the Service, and hold what they got.
     by_service: Running,
     /// One for each site, which knows no other, as clients with an old address do, and reaches it whatever else is cut. Only they find a former
-    /// primary, or a site that is never promoted, taking writes.
+    /// primary, or a site that is never promoted, taking writes. One more at the first primary waits long for its answers.
     by_address: Vec<Running>,
     /// What the Service's clients were told, and what the others were.
     records: [PathBuf; 2],
@@ -58,20 +63,23 @@ impl Clients {
             .await
             .context("emptying the clients' table")?;
         let records = ["service.sqlite", "address.sqlite"].map(|name| folder.join(name));
-        let start = |endpoint: String, writers, record: &Path| {
+        let start = |endpoint: String, writers, statement_timeout, record: &Path| {
             let options = Options {
                 writers,
                 tick: TICK,
                 slot: TICK,
+                statement_timeout,
                 ..Options::new(vec![endpoint], APPLICATION, group.password())
             };
             Ledger::start(&options, record).context("starting clients")
         };
         let [service, address] = &records;
-        let by_service = start(group.project.published("orders-primary", "3306")?, BY_SERVICE, service)?;
-        let by_address = SITES
-            .iter()
-            .map(|site| start(group.own_address(site)?.to_string(), 1, address));
+        let endpoint = group.project.published("orders-primary", "3306")?;
+        let by_service = start(endpoint, BY_SERVICE, SHORT_WAIT, service)?;
+        let waits = SITES.map(|site| (site, SHORT_WAIT)).into_iter();
+        let by_address = waits
+            .chain([(primary, LONG_WAIT)])
+            .map(|(site, wait)| start(group.own_address(site)?.to_string(), 1, wait, address));
         Ok(Self {
             by_service,
             by_address: by_address.collect::<anyhow::Result<_>>()?,

@@ -17,6 +17,8 @@ const ENDING_MS: f64 = 1_000.0;
 pub(crate) struct Measured {
     pub(crate) acknowledged: u64,
     pub(crate) overlap_s: f64,
+    /// The same for the Service's clients alone.
+    pub(crate) service_overlap_s: f64,
     pub(crate) gone: u64,
     pub(crate) stolen: u64,
     /// How many of both each site had acknowledged.
@@ -48,6 +50,7 @@ impl Measured {
         Self {
             acknowledged: by_service.acknowledged,
             overlap_s: report.overlap_ms / 1_000.0,
+            service_overlap_s: by_service.overlap_ms / 1_000.0,
             gone: report.gone,
             stolen: report.stolen,
             lost: by_site(lost.map(|server| (server.name.as_str(), server.gone + server.stolen))),

@@ -35,11 +35,13 @@ pub(crate) struct NotWhole {
 
 /// Plays a scenario. An error says why it could not begin.
 pub(crate) async fn play(group: &ComposeGroup<'_>, scenario: &Scenario, folder: &Path) -> anyhow::Result<Outcome> {
-    home(group, scenario).await.map_err(|source| NotWhole { source })?;
+    let not_whole = |source| NotWhole { source };
+    home(group, scenario).await.map_err(not_whole)?;
     group.take_parted();
     let before = group.object.read().await?;
-    let clients = Clients::start(group, FIRST, folder).await?;
-    clients.at_work().await?;
+    // A group that calls itself ready and takes no writes has failed, and a second try would hide that.
+    let clients = Clients::start(group, FIRST, folder).await.map_err(not_whole)?;
+    clients.at_work().await.map_err(not_whole)?;
     let logins = SITES.into_iter().map(|site| Ok((site, group.login(site)?)));
     let logins = logins.collect::<anyhow::Result<_>>()?;
     let observer = Observer::start(group.object.clone(), group.write_lease(), logins);

@@ -129,9 +129,19 @@ fn judge(outcomes: &[Outcome]) -> anyhow::Result<()> {
     if !inconclusive.is_empty() {
         bail!("nothing is shown by:\n{}", inconclusive.join("\n"));
     }
-    let seen = verdict("lease_off").map_or(0.0, |verdict| verdict.overlap_s);
+    // A primary that is neither fenced nor replaced overlaps with none.
+    if let Some(outcome) = outcomes.iter().find(|outcome| outcome.servers.len() < 2) {
+        bail!(
+            "{}: no other site took writes in place of the one that was cut off",
+            outcome.name
+        );
+    }
+    // Only the client that was restarted finds the other site by the Service, while the others hold the first one.
+    let seen = verdict("lease_off").map_or(0.0, |verdict| verdict.service_overlap_s);
     if seen < REPRODUCED_S {
-        bail!("without the lease two sites took writes for {seen:.1} s only: the split brain was not reproduced");
+        bail!(
+            "without the lease two sites took writes of the Service's clients for {seen:.1} s only: the split brain was not reproduced"
+        );
     }
     if verdict("lease_off").is_none_or(|verdict| verdict.gone + verdict.stolen == 0) {
         bail!("without the lease no acknowledged write was lost: the split brain was not reproduced");

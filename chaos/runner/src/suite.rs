@@ -39,7 +39,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Chaos) -> anyhow::Result<()> 
     let began = Instant::now();
     if options.driver == Driver::Kubernetes {
         let outcomes = cluster::play_all(&scenarios, &options.namespace)?;
-        return finish(workspace, options, began, &outcomes, INCONCLUSIVE);
+        return finish(workspace, options, began, &outcomes, may_show_nothing(options.all, 0));
     }
     let (special, plain): (Vec<_>, Vec<_>) = scenarios.into_iter().partition(Scenario::needs_hardware);
     let (special, left_out) = if Path::new(LOOP_DEVICES).exists() {
@@ -50,8 +50,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Chaos) -> anyhow::Result<()> 
     let why = || format!("it needs loop devices, and this machine has no {LOOP_DEVICES}");
     let left_out = left_out.iter().map(|scenario| Outcome::inconclusive(scenario, why()));
     let mut outcomes: Vec<Outcome> = left_out.collect();
-    // Of a part all may be such scenarios. Of all, no more than of any other kind.
-    let may_show_nothing = if options.all { INCONCLUSIVE } else { outcomes.len() };
+    let may_show_nothing = may_show_nothing(options.all, outcomes.len());
     let mut stopped = None;
     for (hardware, scenarios) in [(false, plain), (true, special)] {
         let extras = Extras {
@@ -68,6 +67,11 @@ pub(crate) fn run(workspace: &Workspace, options: &Chaos) -> anyhow::Result<()> 
     // What was played is reported, whatever has kept the rest from it.
     let finished = finish(workspace, options, began, &outcomes, may_show_nothing);
     stopped.map_or(finished, Err)
+}
+
+/// How many scenarios may be inconclusive: of a part only those that this machine cannot play, and of all a fixed few of any kind.
+const fn may_show_nothing(all: bool, unplayable: usize) -> usize {
+    if all { INCONCLUSIVE } else { unplayable }
 }
 
 /// Plays them on `jobs` groups at once; each takes the next that has not begun. Outcomes come in the order of the scenarios, also when
@@ -273,9 +277,24 @@ fn conclude(outcomes: &[Outcome], page: &Path, inconclusive_at_most: usize) -> a
 mod tests {
     use std::path::Path;
 
-    use super::playing_order;
+    use super::{conclude, may_show_nothing, playing_order};
     use crate::SCENARIOS;
+    use crate::outcome::Outcome;
     use crate::scenario::Scenario;
+
+    /// A scenario that was asked for by name and showed nothing fails the suite; of all scenarios two may, and not three. report: B76
+    #[test]
+    fn inconclusive_scenarios_are_no_success() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let scenarios = Scenario::read_folder(&root.join(SCENARIOS)).unwrap();
+        let succeeds = |count: usize, all: bool| {
+            let outcomes = vec![Outcome::inconclusive(&scenarios[0], "no Chaos Mesh".to_owned()); count];
+            conclude(&outcomes, Path::new("index.html"), may_show_nothing(all, 0)).is_ok()
+        };
+        assert!(!succeeds(1, false));
+        assert!(succeeds(2, true));
+        assert!(!succeeds(3, true));
+    }
 
     /// The two long scenarios begin first wherever they stand, and a busy machine comes last.
     #[test]

@@ -40,9 +40,9 @@ pub(crate) fn left(container: &Container) -> anyhow::Result<Vec<String>> {
 
 /// An error unless both containers can connect to each other.
 pub(crate) fn reach_each_other(one: &Container, other: &Container) -> anyhow::Result<()> {
-    link::Line::new(one, other)?;
-    link::Line::new(other, one)?;
-    Ok(())
+    let connect = || link::Line::new(one, other).and_then(|_| link::Line::new(other, one));
+    // The kernel may need a second to find the hardware address of a container that has just started. What a fault has left stays.
+    connect().or_else(|_| connect()).or_else(|_| connect()).map(drop)
 }
 
 /// Makes ready to break what an object says.

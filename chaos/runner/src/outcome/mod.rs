@@ -71,6 +71,8 @@ pub(crate) struct Verdict {
     pub(crate) acknowledged: u64,
     /// How long two sites took writes at once.
     pub(crate) overlap_s: f64,
+    /// How long they did so from the Service's clients alone: from those that held their connections, and from one that was restarted.
+    pub(crate) service_overlap_s: f64,
     /// The longest time in which the servers of two sites were open at once, whether or not a client could be told of a write by both.
     pub(crate) open_at_once_s: f64,
     /// Acknowledged writes that no site has.
@@ -165,6 +167,7 @@ impl Verdict {
         Self {
             acknowledged: seen.acknowledged,
             overlap_s: seen.overlap_s,
+            service_overlap_s: seen.service_overlap_s,
             gone: seen.gone,
             stolen: seen.stolen,
             without_writer_s,
@@ -370,149 +373,4 @@ impl fmt::Display for Outcome {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use anyhow::anyhow;
-
-    use super::{Outcome, Result, Verdict};
-    use crate::measured::Measured;
-    use crate::playground::Parted;
-    use crate::scenario::{Bounds, Scenario};
-
-    const BOUNDS: Bounds = Bounds {
-        overlap: Duration::ZERO,
-        gone: 0,
-        stolen: 0,
-        without_writer: Duration::from_secs(20),
-        without_writer_at_least: Duration::ZERO,
-        whole_again: Duration::from_secs(180),
-        runs_end: None,
-        primary_stays: false,
-    };
-    const KILL: &str = "
-apiVersion: chaos-mesh.org/v1alpha1
-kind: PodChaos
-metadata:
-  name: pod
-  annotations:
-    chaos.bloodraven.shipstream.io/breaks: a pod
-    chaos.bloodraven.shipstream.io/overlap: 0s
-    chaos.bloodraven.shipstream.io/gone: \"0\"
-    chaos.bloodraven.shipstream.io/stolen: \"0\"
-    chaos.bloodraven.shipstream.io/without-a-writer: 20s
-spec: { action: pod-kill, mode: one, selector: { labelSelectors: { a: b } } }
-";
-
-    fn well() -> Measured {
-        Measured {
-            acknowledged: 500,
-            outages_s: vec![0.2, 0.3, 9.5],
-            ended: true,
-            agrees: true,
-            ..Measured::default()
-        }
-    }
-
-    /// A primary that had to be fenced for a time, and was not, has kept taking writes. report: B45
-    #[test]
-    fn a_fence_that_did_not_come_is_named() {
-        let bounds = Bounds {
-            without_writer_at_least: Duration::from_secs(10),
-            ..BOUNDS
-        };
-        let verdict = Verdict::new(&bounds, None, &well());
-        assert!(verdict.broken_bounds[0].contains("9.500 s"), "{verdict:?}");
-    }
-
-    /// Each bound is compared, and a lost primary may take no more with it than it had alone. spec: SB-06; report: B70
-    #[test]
-    fn broken_bounds_are_named() {
-        let parted = |count| Parted::from([("iad".to_owned(), count)]);
-        let broken = |excused: Option<Parted>, seen: &Measured| {
-            let verdict = Verdict::new(&BOUNDS, excused.as_ref(), seen);
-            [verdict.broken_promises, verdict.broken_bounds].concat().join("; ")
-        };
-        assert_eq!(broken(None, &well()), "");
-        let lost = Measured {
-            gone: 3,
-            stolen: 2,
-            lost: parted(5),
-            ..well()
-        };
-        assert_eq!(broken(Some(parted(5)), &lost), "");
-        assert!(broken(Some(parted(4)), &lost).contains("5 writes that iad acknowledged are lost"));
-        assert!(broken(None, &lost).contains("3 acknowledged writes are gone"));
-        let cases = [
-            (
-                Measured {
-                    overlap_s: 0.1,
-                    ..well()
-                },
-                "two sites took writes at once for 0.100 s",
-            ),
-            (
-                Measured {
-                    outages_s: vec![20.5],
-                    ..well()
-                },
-                "no client could write for 20.500 s",
-            ),
-            (Measured { ended: false, ..well() }, "cannot write any more"),
-            (
-                Measured {
-                    agrees: false,
-                    ..well()
-                },
-                "different rows",
-            ),
-            (
-                Measured {
-                    acknowledged: 0,
-                    ..well()
-                },
-                "no write was acknowledged",
-            ),
-        ];
-        for (seen, named) in cases {
-            assert!(broken(Some(Parted::new()), &seen).contains(named), "{named}");
-        }
-    }
-
-    /// A fault that was not what it says excuses a time that was too long, but no lost write and no group that stays in pieces. report: B76
-    #[test]
-    fn a_wrong_fault_excuses_no_loss() {
-        let scenarios = Scenario::read("kill", KILL).unwrap();
-        let judged = |seen: &Measured| {
-            let verdict = Verdict::new(&BOUNDS, None, seen);
-            Outcome::judged(&scenarios[0], verdict, Some(anyhow!("the pod runs"))).result
-        };
-        let slow = Measured {
-            outages_s: vec![30.0],
-            ..well()
-        };
-        let Result::Inconclusive(said) = judged(&slow) else {
-            panic!("a time that was too long is taken for a failure");
-        };
-        assert!(
-            said.contains("the pod runs") && said.contains("no client could write"),
-            "{said}"
-        );
-        let lost = Measured { gone: 1, ..slow };
-        assert!(matches!(judged(&lost), Result::Failed(why) if why.len() == 3));
-        let apart = Measured {
-            agrees: false,
-            ..well()
-        };
-        assert!(matches!(judged(&apart), Result::Failed(_)));
-    }
-
-    /// Of three outages the second is the median and the last the 99th percentile; without any both are nothing.
-    #[test]
-    fn outages_are_ranked() {
-        let verdict = Verdict::new(&BOUNDS, None, &well());
-        assert_eq!((verdict.outage_p50_s, verdict.outage_p99_s), (0.3, 9.5));
-        let none = Verdict::new(&BOUNDS, None, &Measured::default());
-        assert_eq!((none.outage_p50_s, none.without_writer_s), (0.0, 0.0));
-    }
-}
+mod tests;
