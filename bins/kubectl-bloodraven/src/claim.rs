@@ -7,7 +7,7 @@
 //! The write is conditioned on what was judged, so two callers that ask at once never both get it. An ordered update and an in-place
 //! restore look for deployments before and after: of a claim and a hold that meet, at least one sees the other.
 
-use bloodraven_failover::claimant::{self, Claimant, NotYours};
+use bloodraven_failover::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{ConfigDuration, Group, SiteName};
 
@@ -35,7 +35,7 @@ pub(crate) async fn claim(server: &Server, options: &Claim) -> anyhow::Result<u8
         group.holds = server.standing_holds(&group).await?;
         let taken = match claimant::take(&group, &claimant, clock::now()) {
             Ok(taken) => taken,
-            Err(problem @ NotYours::UnknownSite { .. }) => return Ok(refuse(exit::USAGE, &problem.to_string())),
+            Err(problem @ ClaimRefusal::UnknownSite { .. }) => return Ok(refuse(exit::USAGE, &problem.to_string())),
             Err(problem) => return Ok(refuse(exit::NOT_STARTED, &format!("not claimed: {problem}"))),
         };
         let claim = taken.status.claim.clone().unwrap_or_default();

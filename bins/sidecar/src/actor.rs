@@ -80,7 +80,7 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
         .map_err(|error| format!("sidecar.listen = {}: {error}", own.listen))?;
     let (sender, questions) = mpsc::channel(QUESTIONS);
     let (served, cancel) = (credentials.clone(), context.cancel.clone());
-    context.tasks.spawn_loop("door", async move {
+    context.tasks.spawn_loop("questions", async move {
         cancel
             .run_until_cancelled(serve(listener, served, group, QuestionSender(sender)))
             .await;

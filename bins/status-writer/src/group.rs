@@ -59,7 +59,7 @@ impl GroupTask {
             };
             messages.count(name, result);
         };
-        records.keep(heard, &count).await;
+        records.run(heard, &count).await;
     }
 
     /// Has servers looked at by the group's topology manager.

@@ -1,7 +1,7 @@
 //! `bloodraven-status-writer`: keeps the record of every run.
 
 mod group;
-mod keep;
+mod inputs;
 mod report;
 
 use std::process::ExitCode;
@@ -26,5 +26,5 @@ fn main() -> ExitCode {
 
 /// This replica leads: begins to hear facts and to watch groups, and returns.
 async fn start(context: Context<BusOnlyConfig>, clients: Clients) -> Result<(), BoxError> {
-    keep::spawn(&context, &clients).await
+    inputs::spawn(&context, &clients).await
 }

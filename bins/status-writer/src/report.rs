@@ -19,7 +19,7 @@ const RUNS: &str = "bloodraven_planned_failovers_total";
 const CACHE_PROMOTIONS: &str = "bloodraven_dragonfly_promotions_total";
 const FAILOVERS: &str = "bloodraven_failovers_total";
 const EMERGENCIES: &str = "bloodraven_emergency_failovers_total";
-/// The duration of an emergency, from the first telling of the loss to the end.
+/// The duration of an emergency, from the first report of the loss to the end.
 pub(crate) const EMERGENCY_DURATION: &str = "bloodraven_emergency_failover_duration_seconds";
 /// For how long no application could write because of a run.
 pub(crate) const OUTAGE: &str = "bloodraven_write_outage_seconds";
@@ -35,7 +35,7 @@ pub(crate) fn describe() {
     metrics::describe_counter!(EMERGENCIES, "Emergencies that ended, by chosen site and outcome.");
     metrics::describe_histogram!(
         EMERGENCY_DURATION,
-        "Seconds from the first telling of a primary's loss to the end of its emergency."
+        "Seconds from the first report of a primary's loss to the end of its emergency."
     );
     metrics::describe_histogram!(
         OUTAGE,

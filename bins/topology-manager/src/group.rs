@@ -17,12 +17,12 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// The answers to programs that ask whether the group is looked after.
-struct Signs {
+struct PresenceAnswers {
     presence: Presence,
     clock: SystemClock,
 }
 
-impl group::Presence for Signs {
+impl group::Presence for PresenceAnswers {
     async fn answer(&mut self, is_ready: bool) -> bool {
         self.presence.answer(is_ready, &self.clock).await
     }
@@ -44,16 +44,16 @@ pub(crate) fn spawn(
         tools.cancel.clone(),
     );
     tasks.spawn(format!("looks {key}"), looks);
-    let signs = signs_of_life(connection, key, tools.ctx.clock).boxed();
+    let presence = presence_answers(connection, key, tools.ctx.clock).boxed();
     let (seen, _) = watch::channel(PrimarySight::Undecided);
-    for (name, task) in group::tasks(tools, || feed.subscribe(), generation, (signs, seen)) {
+    for (name, task) in group::tasks(tools, || feed.subscribe(), generation, (presence, seen)) {
         tasks.spawn(Arc::<str>::from(name), task);
     }
 }
 
-async fn signs_of_life(connection: Connection, key: GroupKey, clock: SystemClock) -> Option<Signs> {
+async fn presence_answers(connection: Connection, key: GroupKey, clock: SystemClock) -> Option<PresenceAnswers> {
     match Presence::of(&connection, Actor::TopologyManager(&key)).await {
-        Ok(presence) => Some(Signs { presence, clock }),
+        Ok(presence) => Some(PresenceAnswers { presence, clock }),
         Err(error) => {
             tracing::error!(group = %key, %error, "programs that ask are not told that the group is looked after");
             None

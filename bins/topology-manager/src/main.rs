@@ -7,7 +7,7 @@ mod watch;
 use std::process::ExitCode;
 
 use bloodraven_controllers::topology_manager::TopologyManager;
-use bloodraven_controllers::topology_manager::sights::Sights;
+use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
 use bloodraven_controllers::topology_manager::steps::Steps;
 use bloodraven_service::config::Config as _;
 use bloodraven_service::{BoxError, Context, Service};
@@ -26,9 +26,9 @@ async fn start(context: Context<DatabaseConfig>, clients: Clients) -> Result<(),
     let steps = Steps::default();
     let sidecars = context.config.sidecars.client(context.clock)?;
     let sidecars = sidecars.allowing(clients.allowed_hosts.clone());
-    let sights = Sights::default();
-    let seen = (steps.clone(), sights.clone());
+    let latest_probes = LatestProbes::default();
+    let seen = (steps.clone(), latest_probes.clone());
     watch::spawn(&context, &clients, (ctx.clone(), sidecars.clone()), seen);
-    let work = TopologyManager::new(ctx, (clients.bus.clone(), sidecars), (steps, sights));
+    let work = TopologyManager::new(ctx, (clients.bus.clone(), sidecars), (steps, latest_probes));
     serve(&context, &clients, work).await
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bloodraven_controllers::common::watched_groups::{GroupNews, look_after};
 use bloodraven_controllers::topology_manager::dry_run_requests::answer_all;
 use bloodraven_controllers::topology_manager::goes_on;
-use bloodraven_controllers::topology_manager::sights::Sights;
+use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
 use bloodraven_controllers::topology_manager::steps::Steps;
 use bloodraven_service::Context;
 use bloodraven_sidecars::SidecarClient;
@@ -20,13 +20,13 @@ pub(crate) fn spawn(
     context: &Context<DatabaseConfig>,
     clients: &Clients,
     (ctx, sidecars): (DatabaseContext, SidecarClient),
-    (steps, sights): (Steps, Sights),
+    (steps, latest_probes): (Steps, LatestProbes),
 ) {
     let news = group_news(context, clients, "groups").inspect({
-        let sights = sights.clone();
+        let latest_probes = latest_probes.clone();
         move |news| {
             if let GroupNews::Gone(key) = news {
-                sights.forget(key);
+                latest_probes.forget(key);
             }
         }
     });
@@ -48,7 +48,7 @@ pub(crate) fn spawn(
             ctx: ctx.clone(),
             bus: bus.clone(),
             sidecars: sidecars.clone(),
-            sights: sights.clone(),
+            latest_probes: latest_probes.clone(),
             ids: Arc::new(move || RunId::new(ids.fresh())),
             owner: format!("topology-manager {}", ids.fresh()),
             report: Arc::new(report::report),

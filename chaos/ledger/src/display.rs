@@ -204,7 +204,7 @@ impl Report {
     /// A server's readable name with enough of its uuid to tell two on one host apart.
     fn name(&self, server: Option<&ServerUuid>) -> String {
         let Some(server) = server else {
-            return "nobody".to_owned();
+            return "no server".to_owned();
         };
         let short: String = server.as_str().chars().take(8).collect();
         match self.names.get(server) {

@@ -1,7 +1,7 @@
 //! What was said a moment ago: a record that waits has the same things said about it every two seconds, for hours.
 //!
 //! All of it is heard, and the stream keeps it once: what is said again in the same words goes to the stream as a copy of the first
-//! telling.
+//! message.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -11,30 +11,30 @@ use bloodraven_messages::latest::{Message, MessageId, Payload};
 use bloodraven_types::{Revision, RunId};
 use tokio::time::Instant;
 
-/// For how long a telling stands for those after it: less than the stream's window for duplicates, in which the first one has to be.
+/// For how long a message stands for those after it: less than the stream's window for duplicates, in which the first one has to be.
 const STANDS: Duration = Duration::from_secs(120);
 /// How many tellings are remembered before the old ones are looked for.
 const MANY: usize = 256;
 
-/// The latest telling of each name about each state of a run.
+/// the latest sending of each name about each state of a run.
 #[derive(Debug, Default)]
-pub(crate) struct Said(Mutex<HashMap<(RunId, Revision, &'static str), Telling>>);
+pub(crate) struct Said(Mutex<HashMap<(RunId, Revision, &'static str), Sent>>);
 
 #[derive(Debug)]
-struct Telling {
+struct Sent {
     id: MessageId,
     words: Payload,
     at: Instant,
 }
 
 impl Said {
-    /// The id by which the stream is to know the message: its own, or that of the telling which it repeats.
+    /// The id by which the stream is to know the message: its own, or that of the message which it repeats.
     pub(crate) fn kept_as(&self, message: &Message, now: Instant) -> MessageId {
         let id = message.id();
         // The map is whole after every statement, so a thread that panicked leaves nothing half done.
         let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if said.len() >= MANY {
-            said.retain(|_, telling| now.duration_since(telling.at) < STANDS);
+            said.retain(|_, sent| now.duration_since(sent.at) < STANDS);
         }
         let state = (id.run_id, id.revision, id.name);
         if let Some(first) = said.get(&state)
@@ -43,12 +43,12 @@ impl Said {
         {
             return first.id.clone();
         }
-        let telling = Telling {
+        let sent = Sent {
             id: id.clone(),
             words: message.payload.clone(),
             at: now,
         };
-        said.insert(state, telling);
+        said.insert(state, sent);
         id
     }
 }
@@ -81,7 +81,7 @@ mod tests {
         )
     }
 
-    /// The same words about the same state are a copy of the first telling for two minutes; other words, and another state, are not.
+    /// The same words about the same state are a copy of the first message for two minutes; other words, and another state, are not.
     #[test]
     fn the_same_words_are_kept_once() {
         let (said, begin) = (Said::default(), Instant::now());

@@ -46,7 +46,7 @@ pub struct ClaimWatch {
 
 /// Why the claim is not to be had, or not to be released.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotYours {
+pub enum ClaimRefusal {
     /// A planned failover owns the sites.
     #[error("planned failover {run_id} holds the claim since {} (phase {phase})", when(*.since))]
     Planned {
@@ -111,9 +111,9 @@ fn when(time: Option<Timestamp>) -> String {
 ///
 /// # Errors
 /// Says who holds it and since when.
-pub fn take(group: &Group, claimant: &Claimant, now: Timestamp) -> Result<Taken, NotYours> {
+pub fn take(group: &Group, claimant: &Claimant, now: Timestamp) -> Result<Taken, ClaimRefusal> {
     if let Some(site) = claimant.site.as_ref().filter(|site| group.site(site).is_none()) {
-        return Err(NotYours::UnknownSite { site: site.clone() });
+        return Err(ClaimRefusal::UnknownSite { site: site.clone() });
     }
     if let Some(own) = own(group, claimant.kind, &claimant.owner) {
         let claim = ClaimStatus {
@@ -128,7 +128,7 @@ pub fn take(group: &Group, claimant: &Claimant, now: Timestamp) -> Result<Taken,
         });
     }
     if legacy::is_live(group) {
-        return Err(NotYours::LegacyRun);
+        return Err(ClaimRefusal::LegacyRun);
     }
     if let Some(refused) = holder(group) {
         return Err(refused);
@@ -136,7 +136,7 @@ pub fn take(group: &Group, claimant: &Claimant, now: Timestamp) -> Result<Taken,
     if claimant.kind.honours_holds()
         && let Some(holding) = hold::holding(group)
     {
-        return Err(NotYours::Deployment {
+        return Err(ClaimRefusal::Deployment {
             kind: claimant.kind,
             detail: holding.detail,
         });
@@ -160,10 +160,10 @@ pub fn take(group: &Group, claimant: &Claimant, now: Timestamp) -> Result<Taken,
 ///
 /// # Errors
 /// When it is not this owner's: says whose it is and since when.
-pub fn release(group: &Group, kind: ClaimKind, owner: &str) -> Result<GroupStatus, NotYours> {
+pub fn release(group: &Group, kind: ClaimKind, owner: &str) -> Result<GroupStatus, ClaimRefusal> {
     match own(group, kind, owner) {
         Some(own) => Ok(with(group, spent(own.epoch))),
-        None => Err(holder(group).unwrap_or(NotYours::Free)),
+        None => Err(holder(group).unwrap_or(ClaimRefusal::Free)),
     }
 }
 
@@ -223,20 +223,20 @@ fn own<'a>(group: &'a Group, kind: ClaimKind, owner: &str) -> Option<&'a ClaimSt
     (claim.kind == Some(kind) && claim.holder.as_deref() == Some(owner)).then_some(claim)
 }
 
-fn holder(group: &Group) -> Option<NotYours> {
+fn holder(group: &Group) -> Option<ClaimRefusal> {
     let slot = group.status.claim.as_ref();
     match claim::holder(group) {
         Claim::Free => None,
-        Claim::Planned { run_id } => Some(NotYours::Planned {
+        Claim::Planned { run_id } => Some(ClaimRefusal::Planned {
             run_id,
             phase: group.run().map_or(Phase::Fencing, |run| run.phase),
             since: group.run().and_then(|run| run.claim_time),
         }),
-        Claim::Held { run_id } => Some(NotYours::Held {
+        Claim::Held { run_id } => Some(ClaimRefusal::Held {
             run_id,
             since: claim::standing(group).and_then(|standing| standing.since),
         }),
-        Claim::Other { kind, holder } => Some(NotYours::Other {
+        Claim::Other { kind, holder } => Some(ClaimRefusal::Other {
             kind,
             holder,
             since: slot.and_then(|claim| claim.since),

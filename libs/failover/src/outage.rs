@@ -38,7 +38,7 @@ pub fn of_planned(run: &PlannedFailover) -> Spans {
     }
 }
 
-/// From the telling of the loss until the promoted site took writes: the part of the outage that the record can tell.
+/// From the report of the loss until the promoted site took writes: the part of the outage that the record can tell.
 pub fn of_emergency(run: &EmergencyFailover) -> Option<Duration> {
     let promoted = run.result.as_ref()?.outcome == EmergencyOutcome::Promoted;
     let confirmed = run.promotion.as_ref()?.confirmation_time.filter(|_| promoted)?;

@@ -14,7 +14,7 @@ use crate::network::Node;
 use crate::post::Mailbox;
 use crate::world::{World, WorldState};
 
-pub use crate::post::{Body, Hears, Message, Post, Weather};
+pub use crate::post::{Body, BusFaults, Hears, Message, Post};
 
 /// When a message that its listener took with it comes again.
 const REDELIVERY: Duration = Duration::from_millis(100);

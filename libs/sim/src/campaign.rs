@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::invariant::Violation;
 use crate::mutant::Mutant;
-use crate::story::{EndState, Plot, Script, Telling, tell};
+use crate::story::{EndState, Playback, Plot, Script, tell};
 
 /// How many seeds a thread takes at a time.
 const HANDFUL: u64 = 16;
@@ -101,7 +101,7 @@ impl Campaign {
                     break;
                 }
                 for seed in first..self.seeds.end.min(first + HANDFUL) {
-                    let told = tell(&Script::about(self.plot, seed), Telling::default());
+                    let told = tell(&Script::about(self.plot, seed), Playback::default());
                     if !told.violations.is_empty() {
                         failed.fetch_add(1, Ordering::Relaxed);
                     }
@@ -128,12 +128,12 @@ pub fn catch_mutants(mutants: &[Mutant], most: u64, jobs: usize, progress: impl 
     let all = Mutex::new(Vec::new());
     let work = || {
         while let Some(mutant) = mutants.get(next.fetch_add(1, Ordering::Relaxed)).copied() {
-            let telling = Telling {
+            let playback = Playback {
                 journal: false,
                 mutant: Some(mutant),
             };
             let by = (0..most).find_map(|seed| {
-                let told = tell(&Script::about(mutant.plot(), seed), telling);
+                let told = tell(&Script::about(mutant.plot(), seed), playback);
                 told.violations.into_iter().next().map(|violation| (seed, violation))
             });
             let caught = Caught { mutant, by };

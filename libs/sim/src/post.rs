@@ -1,4 +1,4 @@
-//! What the bus remembers: messages on their way to each listener, and what the weather does to them.
+//! What the bus remembers: messages on their way to each listener, and the faults that they meet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -56,7 +56,7 @@ pub enum Hears {
 
 /// What the bus does to messages.
 #[derive(Clone, Debug)]
-pub struct Weather {
+pub struct BusFaults {
     /// In thousandths: how often a message is lost to a listener.
     pub lost: u64,
     /// In thousandths: how often it comes twice.
@@ -68,7 +68,7 @@ pub struct Weather {
 /// The bus's own state.
 pub struct Post {
     /// What it does to messages.
-    pub weather: Weather,
+    pub faults: BusFaults,
     /// Actors that give no sign of life: programs by their name, `topology-manager` among them.
     pub silent: BTreeSet<&'static str>,
     pub(crate) random: Random,
@@ -89,7 +89,7 @@ pub(crate) struct Mailbox {
 impl Post {
     pub(crate) const fn new(random: Random) -> Self {
         Self {
-            weather: Weather {
+            faults: BusFaults {
                 lost: 0,
                 doubled: 0,
                 delay: Duration::from_micros(200)..=Duration::from_micros(800),
@@ -105,13 +105,13 @@ impl Post {
         for mailbox in self.boxes.iter_mut().filter(|mailbox| mailbox.hears.wants(body)) {
             // The watch of the API server is a stream of its own: it is slow at most.
             let is_watch = body.is_watch();
-            if !is_watch && self.random.chance(self.weather.lost) {
+            if !is_watch && self.random.chance(self.faults.lost) {
                 continue;
             }
-            let copies = 1 + u32::from(!is_watch && self.random.chance(self.weather.doubled));
+            let copies = 1 + u32::from(!is_watch && self.random.chance(self.faults.doubled));
             for copy in 0..copies {
                 self.sequence += 1;
-                let mut at = now + self.random.duration(&self.weather.delay);
+                let mut at = now + self.random.duration(&self.faults.delay);
                 if is_watch {
                     at = at.max(mailbox.watched_until);
                     mailbox.watched_until = at;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_sim::campaign::Campaign;
 use bloodraven_sim::invariant::Invariant;
 use bloodraven_sim::mutant::Mutant;
-use bloodraven_sim::story::{Disturbance, OnServer, Plot, Script, Telling, Told, What, When, tell};
+use bloodraven_sim::story::{Disturbance, OnServer, Playback, Plot, Script, Told, What, When, tell};
 use bloodraven_sim::{Event, Kind};
 
 /// Whatever goes wrong beside them, planned failovers, caches and write leases keep every invariant: one site writes at a time, every role
@@ -53,7 +53,7 @@ fn mistakes_are_found() {
         (Mutant::SidecarUnfences, Invariant::OnlyFences),
         (Mutant::HungTakenForGone, Invariant::StoppedFirst),
     ] {
-        let telling = Telling {
+        let telling = Playback {
             journal: false,
             mutant: Some(mutant),
         };
@@ -62,7 +62,7 @@ fn mistakes_are_found() {
     }
 }
 
-/// A group of three candidates in fair weather, of which these sites go down, each at its second; when which site was opened.
+/// A group of three candidates on a bus without faults, of which these sites go down, each at its second; when which site was opened.
 fn opened_after(seed: u64, losses: &[(u64, &'static str)]) -> Vec<(Duration, String)> {
     let mut script = Script::of_lease(seed);
     let down = losses.iter().map(|(second, site)| Disturbance {
@@ -77,7 +77,7 @@ fn opened_after(seed: u64, losses: &[(u64, &'static str)]) -> Vec<(Duration, Str
         terms.seconds = 10;
         terms.three = true;
     }
-    let telling = Telling {
+    let telling = Playback {
         journal: true,
         mutant: None,
     };

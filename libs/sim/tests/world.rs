@@ -323,7 +323,7 @@ fn a_status_is_kept_as_the_interface_says_it() {
     });
 }
 
-/// The bus loses, repeats and delays as its weather says, for each listener on its own, and marks what it repeats.
+/// The bus loses, repeats and delays as its faults say, for each listener on its own, and marks what it repeats.
 #[test]
 fn the_bus_has_its_weather() {
     let heard = |lost: u64, doubled: u64| {
@@ -332,9 +332,9 @@ fn the_bus_has_its_weather() {
         let inbox = world.listen(Hears::Facts);
         {
             let mut state = world.state();
-            state.post.weather.lost = lost;
-            state.post.weather.doubled = doubled;
-            state.post.weather.delay = MILLISECOND..=Duration::from_millis(20);
+            state.post.faults.lost = lost;
+            state.post.faults.doubled = doubled;
+            state.post.faults.delay = MILLISECOND..=Duration::from_millis(20);
         }
         let mut heard = Vec::new();
         let about = RunRef::of(&world.group()).unwrap();
@@ -362,7 +362,7 @@ fn the_bus_has_its_weather() {
     let doubled = heard(0, 1_000);
     assert_eq!(doubled.len(), 400);
     assert_eq!(doubled.iter().filter(|(_, redelivered)| *redelivered).count(), 200);
-    assert_eq!(calm, heard(0, 0), "the same seed, the same weather");
+    assert_eq!(calm, heard(0, 0), "the same seed, the same faults");
 }
 
 /// A hook runs at its moment, once, after as many have passed as it was told to wait for.

@@ -80,34 +80,34 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     }
     state.write(&arguments.keys)?;
     let authority = Authority::open(&arguments.keys)?;
-    let maker = Maker {
+    let setup = Setup {
         arguments,
         state: &state,
         authority: &authority,
     };
-    maker.control_plane()?;
-    maker.nats()?;
-    maker.controllers()?;
+    setup.control_plane()?;
+    setup.nats()?;
+    setup.controllers()?;
     for site in &arguments.sites {
-        maker.sidecar(site)?;
+        setup.sidecar(site)?;
     }
-    maker.caches()?;
-    maker.client()?;
-    maker.probe()?;
-    let administrator = maker.kubeconfig(ADMIN, API_SERVER)?;
+    setup.caches()?;
+    setup.client()?;
+    setup.probe()?;
+    let administrator = setup.kubeconfig(ADMIN, API_SERVER)?;
     bloodraven_lab::write_private(&arguments.keys.join("admin.kubeconfig"), administrator.as_bytes())?;
-    maker.host()?;
+    setup.host()?;
     println!("keys, certificates and configuration are there");
     Ok(())
 }
 
-struct Maker<'a> {
+struct Setup<'a> {
     arguments: &'a Arguments,
     state: &'a State,
     authority: &'a Authority,
 }
 
-impl Maker<'_> {
+impl Setup<'_> {
     fn control_plane(&self) -> anyhow::Result<()> {
         let folder = self.folder("control-plane")?;
         let names = ["kube-apiserver", "localhost", "127.0.0.1", "kubernetes.default.svc"];

@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const QUESTION: &[u8] = b"\x12\x34\x01\x00\x00\x01\x00\x00\x00\x00\x00\x00\x0ekube-apiserver\x00\x00\x01\x00\x01";
 
 /// Containers that find no name.
-struct Nameless {
+struct DnsFault {
     containers: Vec<Container>,
     /// How many of them have the rules.
     cut: usize,
@@ -34,10 +34,10 @@ pub(super) fn prepare(project: &Project, pods: &Pods, chaos: &DnsChaos) -> anyho
             bail!("{} found no name before", container.service);
         }
     }
-    Ok(Box::new(Nameless { containers, cut: 0 }))
+    Ok(Box::new(DnsFault { containers, cut: 0 }))
 }
 
-impl Breakage for Nameless {
+impl Breakage for DnsFault {
     fn begin(&mut self) -> anyhow::Result<()> {
         for container in &self.containers {
             // Before docker leads the question to a port of its own.

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! core subscription ───┐
-//!                      ├─► Pump ── Ledger: same id? ──► next() ─► done / later
+//!                      ├─► InboxTask ── Ledger: same id? ──► next() ─► done / later
 //! durable pull ────────┘
 //! ```
 //!
-//! A message that is put off waits in the pump, and each group has room of its own: no group holds up another.
+//! A message that is put off waits in the inbox's task, and each group has room of its own: no group holds up another.
 //!
 //! One process of a program listens at a time: the replica that leads. What its predecessor was given and did not finish comes
 //! again.
@@ -14,7 +14,7 @@
 mod consumer;
 mod ledger;
 mod pull;
-mod pump;
+mod task;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 pub use self::consumer::durable_config;
-use self::pump::{Control, Pump};
+use self::task::{Control, InboxTask};
 use crate::connection::Connection;
 use crate::error::{Error, Result};
 use crate::records::RecordFeed;
@@ -54,7 +54,7 @@ pub struct Inbox {
     deliveries: mpsc::Receiver<Delivery>,
     records: RecordFeed,
     stop: CancellationToken,
-    pump: Option<JoinHandle<()>>,
+    task: Option<JoinHandle<()>>,
 }
 
 /// One message to handle. Dropped without an outcome, it is delivered again.
@@ -90,7 +90,7 @@ impl Inbox {
         let (deliver, deliveries) = mpsc::channel(MOST_IN_FLIGHT * 2);
         let records = RecordFeed::default();
         let stop = CancellationToken::new();
-        let pump = Pump::new(
+        let task = InboxTask::new(
             connection.clone(),
             options,
             subjects,
@@ -99,12 +99,12 @@ impl Inbox {
             stop.clone(),
         )
         .await?;
-        let pump = Some(tokio::spawn(pump.run()));
+        let task = Some(tokio::spawn(task.run()));
         Ok(Self {
             deliveries,
             records,
             stop,
-            pump,
+            task,
         })
     }
 
@@ -123,8 +123,8 @@ impl Inbox {
         self.stop.cancel();
         self.deliveries.close();
         while self.deliveries.recv().await.is_some() {}
-        if let Some(pump) = self.pump.take() {
-            let _ = pump.await;
+        if let Some(task) = self.task.take() {
+            let _ = task.await;
         }
     }
 }
@@ -165,7 +165,7 @@ impl Delivery {
 
     fn settle(&mut self, control: impl FnOnce(MessageId) -> Control) {
         if let Some(id) = self.id.take() {
-            // A pump that is gone has given the message back already.
+            // A task that is gone has given the message back already.
             let _ = self.control.send(control(id));
         }
     }

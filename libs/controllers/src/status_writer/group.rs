@@ -106,7 +106,7 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
     }
 
     /// Keeps the records until the group is gone or `heard` ends.
-    pub async fn keep<R: LaterReceipt>(
+    pub async fn run<R: LaterReceipt>(
         mut self,
         heard: impl Stream<Item = RecordInput<R>> + Send,
         count: FactCounter<'_>,

@@ -1,4 +1,4 @@
-//! Hands facts and changes to the task of their group: one group's inputs one at a time, groups in parallel.
+//! Routes facts and changes to the task of their group: one group's inputs one at a time, groups in parallel.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -43,7 +43,7 @@ impl<R> Default for Router<R> {
 }
 
 impl<R: Receipt> Router<R> {
-    /// Hands the input to its group's task, or gives what a task is to be started with. `now` is the monotonic time.
+    /// Routes the input to its group's task, or gives what a task is to be started with. `now` is the monotonic time.
     #[must_use]
     pub fn post(&mut self, key: GroupKey, input: RecordInput<R>, now: Duration) -> Option<GroupInputs<R>> {
         match input {

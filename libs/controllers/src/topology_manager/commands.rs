@@ -9,7 +9,7 @@ use bloodraven_types::{Command, Fact, GroupKey};
 
 use super::end_lease::{Waits, end_lease};
 use super::grant;
-use super::sights::Sights;
+use super::latest_probes::LatestProbes;
 use super::steps::Steps;
 use super::survey::survey;
 use crate::common::commands::Work;
@@ -19,7 +19,7 @@ use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext
 const MOMENT: Duration = Duration::from_millis(500);
 /// How often that is looked at.
 const LOOK: Duration = Duration::from_millis(5);
-/// How long the followers' upkeep rests once the probes have passed: for a step that is on its way, and for the probes after it.
+/// How long the followers' convergence rests once the probes have passed: for a step that is on its way, and for the probes after it.
 const REST: Duration = Duration::from_secs(20);
 
 /// What the topology manager does with its commands.
@@ -32,14 +32,18 @@ pub struct TopologyManager<D: Database, S: GroupStore, C: Clock, B, K> {
 }
 
 impl<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars> TopologyManager<D, S, C, B, K> {
-    /// `sights` are what this process sees of the primaries: a loss is held against them.
-    pub fn new(ctx: StepContext<D, S, C>, (bus, sidecars): (B, K), (steps, sights): (Steps, Sights)) -> Self {
+    /// `latest_probes` are what this process sees of the primaries: a loss is held against them.
+    pub fn new(
+        ctx: StepContext<D, S, C>,
+        (bus, sidecars): (B, K),
+        (steps, latest_probes): (Steps, LatestProbes),
+    ) -> Self {
         Self {
             ctx,
             bus,
             sidecars,
             steps,
-            waits: Waits::beside(sights),
+            waits: Waits::beside(latest_probes),
         }
     }
 

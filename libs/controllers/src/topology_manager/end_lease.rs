@@ -21,7 +21,7 @@ use bloodraven_types::{
 };
 
 use super::ackers;
-use super::sights::{LossEvidence, Sights};
+use super::latest_probes::{LatestProbes, LossEvidence};
 use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext};
 use crate::common::{prepared, probe};
 
@@ -40,7 +40,7 @@ const AUTHORITY: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, Default)]
 pub struct Waits {
     waiters: Arc<Mutex<BTreeMap<RunId, Wait>>>,
-    sights: Sights,
+    latest_probes: LatestProbes,
 }
 
 /// One emergency's wait.
@@ -52,11 +52,11 @@ struct Wait {
 }
 
 impl Waits {
-    /// No wait yet; losses are held against these sights.
-    pub fn beside(sights: Sights) -> Self {
+    /// No wait yet; losses are compared with these probes.
+    pub fn beside(latest_probes: LatestProbes) -> Self {
         Self {
             waiters: Arc::default(),
-            sights,
+            latest_probes,
         }
     }
 
@@ -192,7 +192,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
     async fn begin(&mut self, group: &Group) -> Result<Begun, EmergencyWaiting> {
         let first = self.given.command.revoked.is_none();
         if first {
-            match self.waits.sights.of_loss(&group.key) {
+            match self.waits.latest_probes.of_loss(&group.key) {
                 LossEvidence::Credible => {}
                 LossEvidence::Alive(site) if self.is_former(group, &site) => {}
                 LossEvidence::Alive(site) => return Ok(Begun::Told(Fact::PrimaryBack(PrimaryBack { site }))),
@@ -223,7 +223,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
         // grant is followed by the opening of its site, whose sidecar counts from there. It is asked for before the write: a look at the lease
         // right after that remembers only the new version.
         let is_renewal = lease.peers.is_some();
-        let read = self.waits.sights.lease_read_at(&group.key, &lease.version);
+        let read = self.waits.latest_probes.lease_read_at(&group.key, &lease.version);
         let read = read.filter(|_| is_renewal);
         let revoked = self
             .ctx

@@ -17,15 +17,15 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::converge::{self, Converged};
+use super::latest_probes::LatestProbes;
 use super::loss_detector::{LossDetector, RunIds};
+use super::maintenance::Maintenance;
 use super::observations::Observations;
 use super::repairer::Repairer;
 use super::report::{GaugeReset, Report, Reporter};
 use super::sidecars;
-use super::sights::Sights;
 use super::site::{News, Site, What};
 use super::steps::Generation;
-use super::upkeep::Upkeep;
 use crate::common::step_context::StepContext;
 
 const NEWS: usize = 64;
@@ -46,7 +46,7 @@ pub struct GroupContext<D: Database, S: GroupStore, C: Clock, B, K> {
     /// The sites' sidecars.
     pub sidecars: K,
     /// What is seen, for the commands that this process carries out.
-    pub sights: Sights,
+    pub latest_probes: LatestProbes,
     /// Makes the ids of emergencies.
     pub ids: RunIds,
     /// The owner of the claim for a repair: this life of this process, so that two replicas are two.
@@ -90,14 +90,17 @@ pub fn tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P: Prese
         tasks.push((format!("follower {key} {}", site.name), follows));
         tasks.push((format!("prober {key} {}", site.name), on().look(answered).boxed()));
     }
-    let upkeep = Upkeep {
+    let maintenance = Maintenance {
         ctx: ctx.clone(),
         report: Reporter::clone(report),
         owner: context.owner.clone(),
     };
-    let reclones = upkeep.clone().reclones(watch(), cancel.clone()).boxed();
+    let reclones = maintenance.clone().reclones(watch(), cancel.clone()).boxed();
     tasks.push((format!("reclones {key}"), reclones));
-    tasks.push((format!("events {key}"), upkeep.events(watch(), cancel.clone()).boxed()));
+    tasks.push((
+        format!("events {key}"),
+        maintenance.events(watch(), cancel.clone()).boxed(),
+    ));
     let asked = sidecars::follow(
         ctx.clone(),
         context.sidecars.clone(),
@@ -134,7 +137,7 @@ struct Topology<D: Database, S: GroupStore, C: Clock, B> {
     _reset: GaugeReset,
     group: watch::Receiver<Arc<Group>>,
     /// What all sites say of the primary, for the task that sets it right.
-    sights: watch::Sender<PrimarySight>,
+    latest_probes: watch::Sender<PrimarySight>,
     detectors: BTreeMap<SiteName, SiteDetector>,
     converged: BTreeMap<SiteName, Converged>,
     /// What keeps sites from doing their part of `spec.durability`.
@@ -155,10 +158,10 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
     fn new<K>(
         context: GroupContext<D, S, C, B, K>,
         (group, first): (watch::Receiver<Arc<Group>>, &Group),
-        (sights, updates): (watch::Sender<PrimarySight>, watch::Sender<Option<SitesUpdate>>),
+        (latest_probes, updates): (watch::Sender<PrimarySight>, watch::Sender<Option<SitesUpdate>>),
     ) -> Self {
         let ctx = context.ctx;
-        let losses = LossDetector::new((ctx.clone(), context.bus), context.sights, context.ids, first);
+        let losses = LossDetector::new((ctx.clone(), context.bus), context.latest_probes, context.ids, first);
         let report = context.report;
         let reset = GaugeReset {
             group: group.borrow().clone(),
@@ -177,7 +180,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             report,
             _reset: reset,
             group,
-            sights,
+            latest_probes,
             detectors,
             converged: BTreeMap::new(),
             semi_sync: BTreeMap::new(),
@@ -217,7 +220,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             self.take_in(piece);
             let group = self.group.borrow().clone();
             let sight = self.losses.look(&group, &self.detectors).await;
-            self.sights.send_if_modified(|known| {
+            self.latest_probes.send_if_modified(|known| {
                 let other = *known != sight;
                 *known = sight;
                 other

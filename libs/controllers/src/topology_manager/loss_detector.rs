@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::latest_probes::LatestProbes;
 use super::lease_sight::LeaseWatch;
-use super::sights::Sights;
 use bloodraven_failover::claim::{self, Claim};
 use bloodraven_failover::detection::{LastPrimary, PrimarySight, SiteDetector, primary};
 use bloodraven_failover::without_writer::{self, WithoutWriter};
@@ -59,7 +59,7 @@ pub struct LossDetector<D: Database, S: GroupStore, C: Clock, B> {
     /// For how long no site has taken writes.
     without: WithoutWriter,
     /// What is seen, for the procedure that ends a lease in this process.
-    sights: Sights,
+    latest_probes: LatestProbes,
 }
 
 /// A loss that is told.
@@ -88,9 +88,9 @@ impl Debounce {
 }
 
 impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
-    /// Remembers what the object says of the primary. `sights` are told what is seen.
-    pub fn new((ctx, bus): (StepContext<D, S, C>, B), sights: Sights, ids: RunIds, group: &Group) -> Self {
-        sights.saw(&group.key, &PrimarySight::Undecided);
+    /// Remembers what the object says of the primary. `latest_probes` are told what is seen.
+    pub fn new((ctx, bus): (StepContext<D, S, C>, B), latest_probes: LatestProbes, ids: RunIds, group: &Group) -> Self {
+        latest_probes.saw(&group.key, &PrimarySight::Undecided);
         Self {
             ctx,
             bus,
@@ -106,7 +106,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             debounce: Debounce::default(),
             deferred_by: None,
             without: WithoutWriter::default(),
-            sights,
+            latest_probes,
         }
     }
 
@@ -135,8 +135,8 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
                 (primary(&group.spec, detectors, &self.last, lease, now), lease)
             }
         };
-        self.sights.saw(&group.key, &sight);
-        self.sights.saw_lease(&group.key, self.lease.seen());
+        self.latest_probes.saw(&group.key, &sight);
+        self.latest_probes.saw_lease(&group.key, self.lease.seen());
         self.log(group, &sight, now);
         let lasting = self.without.look(group, &sight, now);
         if let Some(lost) = without_writer::loss(group, detectors, &self.last, (&sight, lease), lasting) {

@@ -8,8 +8,10 @@ pub mod dry_run_requests;
 pub mod end_lease;
 pub mod grant;
 pub mod group;
+pub mod latest_probes;
 mod lease_sight;
 pub mod loss_detector;
+mod maintenance;
 mod observations;
 pub mod preflight;
 pub mod repair;
@@ -17,11 +19,9 @@ mod repairer;
 pub mod report;
 pub mod semi_sync;
 mod sidecars;
-pub mod sights;
 mod site;
 pub mod steps;
 pub mod survey;
-mod upkeep;
 
 use bloodraven_types::Group;
 

@@ -44,7 +44,7 @@ pub enum SemiSyncError {
 ///
 /// # Errors
 /// When nothing is known of it at the moment.
-pub async fn keep<D: Database, S: GroupStore, C: Clock>(
+pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     primary: &SiteSpec,
@@ -52,29 +52,29 @@ pub async fn keep<D: Database, S: GroupStore, C: Clock>(
 ) -> Result<Option<String>, SemiSyncError> {
     let mut session = ctx.sessions.checked(&ServerAddress::administrative(site)).await?;
     let found = session.semi_sync().await?;
-    let keeping = Keeping {
+    let step = Reconciliation {
         ctx,
         key: &group.key,
         primary: &primary.name,
         site,
     };
     let problem = if site.name == primary.name {
-        keeping.primary(group, &mut session, found).await?
+        step.primary(group, &mut session, found).await?
     } else {
-        keeping.follower(group, &mut session, found).await?
+        step.follower(group, &mut session, found).await?
     };
     ctx.sessions.put(session);
     Ok(problem)
 }
 
-struct Keeping<'a, D: Database, S: GroupStore, C: Clock> {
+struct Reconciliation<'a, D: Database, S: GroupStore, C: Clock> {
     ctx: &'a StepContext<D, S, C>,
     key: &'a GroupKey,
     primary: &'a SiteName,
     site: &'a SiteSpec,
 }
 
-impl<D: Database, S: GroupStore, C: Clock> Keeping<'_, D, S, C> {
+impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
     async fn follower(
         &self,
         group: &Group,

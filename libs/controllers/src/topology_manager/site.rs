@@ -121,7 +121,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
                 continue;
             };
             let converged = follow(&self.ctx, &known, primary, &self.site, &generation).await;
-            let kept = keep(&self.ctx, &known, primary, &self.site, &generation).await;
+            let kept = reconcile_semi_sync(&self.ctx, &known, primary, &self.site, &generation).await;
             let problem = if primary.name == self.site.name {
                 lease::unguarded(&self.ctx, &known, &self.site).await
             } else {
@@ -191,7 +191,7 @@ fn unclaimed_primary(group: &Group) -> Option<&SiteSpec> {
     group.site(group.status.active_site.as_ref()?)
 }
 
-/// Begins a step of the followers' upkeep. It rests for a claim that is asked for, and only until then: after the run, every follower has to be
+/// Begins a step of the followers' convergence. It rests for a claim that is asked for, and only until then: after the run, every follower has to be
 /// brought to the new primary at once.
 fn begin_upkeep<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
@@ -231,7 +231,7 @@ async fn follow<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Keeps the site's part of semi-sync replication.
-async fn keep<D: Database, S: GroupStore, C: Clock>(
+async fn reconcile_semi_sync<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     primary: &SiteSpec,
@@ -242,7 +242,7 @@ async fn keep<D: Database, S: GroupStore, C: Clock>(
         return Some(None);
     }
     let _step = begin_upkeep(ctx, group, site, generation)?;
-    match semi_sync::keep(ctx, group, primary, site).await {
+    match semi_sync::reconcile(ctx, group, primary, site).await {
         Ok(problem) => Some(problem),
         Err(error @ (SemiSyncError::Busy | SemiSyncError::Store(_))) => {
             tracing::debug!(group = %group.key, site = %site.name, %error, "semi-sync is looked at again");

@@ -33,7 +33,7 @@ pub struct Step {
 #[derive(Debug, Default)]
 struct State {
     generations: HashMap<GroupKey, u64>,
-    /// Until when the upkeep of a group's followers rests, monotonic.
+    /// Until when the convergence of a group's followers rests, monotonic.
     resting_until: HashMap<GroupKey, Duration>,
     in_flight: HashMap<(GroupKey, SiteName), u64>,
 }
@@ -74,7 +74,7 @@ impl Steps {
         })
     }
 
-    /// Lets the upkeep of the group's followers rest until then, so that a claim can be granted between two steps. Servers that take a second
+    /// Lets the convergence of the group's followers rest until then, so that a claim can be granted between two steps. Servers that take a second
     /// for an answer are never without one otherwise.
     pub fn rest(&self, group: &GroupKey, until: Duration) {
         self.state().resting_until.insert(group.clone(), until);
@@ -86,7 +86,7 @@ impl Steps {
 }
 
 impl Generation {
-    /// Begins a step of the followers' upkeep, which is done after each look anyway; nothing while it [rests](Steps::rest).
+    /// Begins a step of the followers' convergence, which is done after each look anyway; nothing while it [rests](Steps::rest).
     pub fn begin_upkeep(&self, site: &SiteName, now: Duration) -> Option<Step> {
         let rests = self
             .steps
@@ -156,7 +156,7 @@ mod tests {
         assert_eq!(reason(&steps, "orders"), None);
     }
 
-    /// While a claim is asked for, no further upkeep of that group begins, but a repair does. It goes on by itself: a target that has to be
+    /// While a claim is asked for, no further convergence of that group begins, but a repair does. It goes on by itself: a target that has to be
     /// pointed at the primary could otherwise never be granted. spec: PF-ADM-12
     #[test]
     fn upkeep_rests_for_a_claim() {

@@ -138,7 +138,7 @@ fn a_run_without_its_manager_ends() {
             world.state().annotate(Some(TARGET));
             wait_for_phase(&world, Phase::Draining).await;
             // Nothing that is told arrives any more, so the run waits for its target for an hour.
-            world.state().post.weather.lost = 1000;
+            world.state().post.faults.lost = 1000;
             world.state().post.silent.insert("topology-manager");
             world.time.sleep(400 * SECOND).await;
             world.group()

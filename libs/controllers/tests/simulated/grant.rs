@@ -7,7 +7,7 @@ use bloodraven_controllers::common::commands::Work as _;
 use bloodraven_controllers::common::step_context::Refused;
 use bloodraven_controllers::topology_manager::TopologyManager;
 use bloodraven_controllers::topology_manager::dry_run::dry_run;
-use bloodraven_controllers::topology_manager::sights::Sights;
+use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
 use bloodraven_controllers::topology_manager::steps::Steps;
 use bloodraven_ports::{BlockerKind, BlockingSession, EventStatus, ScheduledEvent};
 use bloodraven_sim::server::{Replica, Server};
@@ -355,7 +355,7 @@ fn slow_servers_are_no_reason_to_wait() {
     assert!(run.revision.get() < 10, "{run:?}");
 }
 
-/// The upkeep of followers rests for a claim that is asked for, and only until then: every one of them follows the new primary soon after the
+/// The convergence of followers rests for a claim that is asked for, and only until then: every one of them follows the new primary soon after the
 /// run. spec: PF-TOP-04
 #[test]
 fn followers_are_brought_over_after_a_run() {
@@ -407,7 +407,7 @@ fn a_replaced_managers_step_is_waited_for() {
     let step = steps.generation(&key).begin(&SOURCE.into());
     steps.generation(&key);
     let ports = (world.bus(), world.sidecars());
-    let manager = TopologyManager::new(world.step_context(), ports, (steps, Sights::default()));
+    let manager = TopologyManager::new(world.step_context(), ports, (steps, LatestProbes::default()));
     let done = async {
         world.time.sleep(Duration::from_secs(3)).await;
         drop(step);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_controllers::topology_manager::repair::{Blocked, Fenced, fence_foreign, fence_second_writer, reassert};
 use bloodraven_failover::Input;
 use bloodraven_failover::claim::{Claim, holder};
-use bloodraven_failover::claimant::{NotYours, lapse, take};
+use bloodraven_failover::claimant::{ClaimRefusal, lapse, take};
 use bloodraven_failover::lease::change;
 use bloodraven_failover::repair::reassert::NotNow;
 use bloodraven_failover::repair::{KeptBy, Named, Resolution};
@@ -104,7 +104,7 @@ fn a_status_that_cannot_be_written_keeps_no_primary_fenced() {
         };
         assert_eq!(holder(group), owner);
         let now = Timestamp::from_unix_seconds(2_000_000_000);
-        assert!(matches!(take(group, &updater(), now), Err(NotYours::Other { .. })));
+        assert!(matches!(take(group, &updater(), now), Err(ClaimRefusal::Other { .. })));
     });
     assert_eq!(try_reassert(&world).unwrap().site, SiteName::new(SOURCE));
     assert!(world.state().server(SOURCE).unwrap().serves_writes());

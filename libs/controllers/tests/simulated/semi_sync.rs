@@ -1,7 +1,7 @@
 //! Keeping `spec.durability: SemiSync` in force, and the order in which a former primary becomes a replica.
 
 use bloodraven_controllers::topology_manager::converge::converge;
-use bloodraven_controllers::topology_manager::semi_sync::{SemiSyncError, keep};
+use bloodraven_controllers::topology_manager::semi_sync::{SemiSyncError, reconcile};
 use bloodraven_sim::server::{Replica, Server};
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, address, uuid_of};
 use bloodraven_sim::{FaultPoint, Kind, Setting, World};
@@ -12,7 +12,7 @@ use bloodraven_types::{Epoch, SiteName};
 fn pass(world: &World, site: &str) -> Result<Option<String>, SemiSyncError> {
     let (group, ctx) = (world.group(), world.step_context());
     let of = |name: &str| group.site(&SiteName::new(name)).unwrap();
-    world.run(keep(&ctx, &group, of(SOURCE), of(site))).unwrap()
+    world.run(reconcile(&ctx, &group, of(SOURCE), of(site))).unwrap()
 }
 
 /// Both plugins are loaded and nothing is set up.
@@ -129,7 +129,7 @@ fn a_primary_without_its_plugin_is_not_hammered() {
     let looks = async {
         let mut told = None;
         for _ in 0..120 {
-            told = keep(&ctx, &world.group(), of(SOURCE), of(TARGET)).await.unwrap();
+            told = reconcile(&ctx, &world.group(), of(SOURCE), of(TARGET)).await.unwrap();
             world.time.sleep(std::time::Duration::from_secs(1)).await;
         }
         told

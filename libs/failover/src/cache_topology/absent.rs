@@ -6,7 +6,7 @@ use bloodraven_types::cache::{CacheEngine, CacheObservation};
 use bloodraven_types::{EventReason, Group, SiteName};
 
 use super::holdings::would_lose;
-use super::plan::{CacheLook, CacheLooks, CachePlan, CacheTopology, Matter, is_empty};
+use super::plan::{Anomaly, CacheLook, CacheLooks, CachePlan, CacheTopology, is_empty};
 
 /// How long a cache may take to follow the leading one before an Event says that it does not: a taken-over Dragonfly ends within its
 /// takeover's time, and its supervisor starts it anew.
@@ -24,14 +24,14 @@ pub(super) fn tell(
     for (site, look) in looks.iter().filter(|(site, _)| *site != leading) {
         match advice(look, looks.get(leading), plan.status.former_replication_id.as_ref()) {
             Some(advice) => {
-                let lasted = topology.lasted(Matter::NotRejoined, site);
+                let lasted = topology.lasted(Anomaly::NotRejoined, site);
                 if group.spec.poll_interval.get() * lasted >= REJOINS_WITHIN {
                     let message = format!("the cache of \"{site}\" does not follow that of \"{leading}\": {advice}");
                     topology.tell_once(EventReason::CacheNotRejoined, site, message, plan);
                 }
             }
             None => {
-                topology.ended(Matter::NotRejoined, site);
+                topology.ended(Anomaly::NotRejoined, site);
                 topology.settled(EventReason::CacheNotRejoined, site);
             }
         }

@@ -8,7 +8,7 @@ use bloodraven_types::{EventReason, Group, Outcome, SiteName, SiteRole, StepStat
 use super::absent;
 use super::holdings::{self, would_lose};
 use super::leader::{Leader, masters};
-use super::plan::{CacheAction, CacheLook, CacheLooks, CachePlan, CacheTopology, LeadCause, Matter, is_empty};
+use super::plan::{Anomaly, CacheAction, CacheLook, CacheLooks, CachePlan, CacheTopology, LeadCause, is_empty};
 use super::roles::follows;
 
 /// Decides, and puts what is going on into the plan.
@@ -23,7 +23,7 @@ pub(super) fn decide(
 ) {
     match leader {
         Leader::Serving { site, replication_id } => {
-            topology.ended(Matter::MasterAway, site);
+            topology.ended(Anomaly::MasterAway, site);
             topology.settled(EventReason::DragonflyPromotionDeferred, site);
             plan.status.message.clear();
             if let Some(action) = move_to_primary(topology, group, known, looks, site, plan) {
@@ -71,7 +71,7 @@ fn headless(
     let Some(named) = before.or_else(|| replicas.first().map(|(site, _)| *site)) else {
         return;
     };
-    if topology.lasted(Matter::MasterAway, named) < group.spec.failure_threshold {
+    if topology.lasted(Anomaly::MasterAway, named) < group.spec.failure_threshold {
         return;
     }
     let Some(target) = holdings::fullest(group, known, &replicas) else {
@@ -102,7 +102,7 @@ fn move_to_primary(
 ) -> Option<CacheAction> {
     let active = group.status.active_site.as_ref().filter(|active| *active != leading);
     let Some(target) = active else {
-        topology.ended(Matter::Apart, leading);
+        topology.ended(Anomaly::Apart, leading);
         return None;
     };
     let replica = match looks.get(target) {
@@ -113,10 +113,10 @@ fn move_to_primary(
         plan.status.message = why;
         return None;
     }
-    if topology.lasted(Matter::Apart, leading) < group.spec.failure_threshold {
+    if topology.lasted(Anomaly::Apart, leading) < group.spec.failure_threshold {
         return None;
     }
-    topology.ended(Matter::Apart, leading);
+    topology.ended(Anomaly::Apart, leading);
     plan.status.message = format!("the cache of \"{target}\" is to take over, since the primary is there");
     Some(CacheAction::TakeOver {
         source: leading.clone(),
@@ -188,15 +188,15 @@ fn attach(
         };
         let attachable = detached && !holds_more(seen);
         if !attachable {
-            topology.ended(Matter::NotFollowing, site);
+            topology.ended(Anomaly::NotFollowing, site);
             if detached || seen.is_master() || !is_ready_replica(seen) {
                 wrong.push(site);
             }
             continue;
         }
         // A link that has just broken comes back by itself: two looks are waited for.
-        if topology.lasted(Matter::NotFollowing, site) >= 2 && plan.action.is_none() {
-            topology.ended(Matter::NotFollowing, site);
+        if topology.lasted(Anomaly::NotFollowing, site) >= 2 && plan.action.is_none() {
+            topology.ended(Anomaly::NotFollowing, site);
             plan.action = Some(CacheAction::Follow {
                 site: site.clone(),
                 master: leading.clone(),
@@ -231,7 +231,7 @@ fn without_master(
         Some(CacheLook::Silent(_)) if site_is_fenced(group, away, now) => Some(LeadCause::SiteFenced),
         Some(CacheLook::Silent(_) | CacheLook::Seen(_) | CacheLook::Loading | CacheLook::Refused(_)) | None => None,
     };
-    let lasted = topology.lasted(Matter::MasterAway, away);
+    let lasted = topology.lasted(Anomaly::MasterAway, away);
     let Some(cause) = cause else {
         plan.status.message = match look {
             Some(CacheLook::Seen(seen)) if seen.is_master() => format!(

@@ -28,7 +28,7 @@ pub type CacheLooks = BTreeMap<SiteName, CacheLook>;
 #[derive(Clone, Debug, Default)]
 pub struct CacheTopology {
     /// For how many looks in a row something has been so.
-    pub(super) counts: BTreeMap<(Matter, SiteName), u32>,
+    pub(super) counts: BTreeMap<(Anomaly, SiteName), u32>,
     /// What has been told since it was last otherwise.
     pub(super) told: BTreeSet<(EventReason, SiteName)>,
     /// Sites that led at the last look, so that their clients are cut when they no longer do.
@@ -37,7 +37,7 @@ pub struct CacheTopology {
 
 /// Something that has to last before it is acted on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Matter {
+pub(super) enum Anomaly {
     /// The leading cache does not serve.
     MasterAway,
     /// A cache follows no other one, or not the leading one.
@@ -114,15 +114,15 @@ pub(super) fn is_empty(seen: &CacheObservation) -> bool {
 
 impl CacheTopology {
     /// For how many looks in a row, this one counted, the matter has been so.
-    pub(super) fn lasted(&mut self, matter: Matter, site: &SiteName) -> u32 {
-        let count = self.counts.entry((matter, site.clone())).or_default();
+    pub(super) fn lasted(&mut self, anomaly: Anomaly, site: &SiteName) -> u32 {
+        let count = self.counts.entry((anomaly, site.clone())).or_default();
         *count = count.saturating_add(1);
         *count
     }
 
     /// It is not so.
-    pub(super) fn ended(&mut self, matter: Matter, site: &SiteName) {
-        self.counts.remove(&(matter, site.clone()));
+    pub(super) fn ended(&mut self, anomaly: Anomaly, site: &SiteName) {
+        self.counts.remove(&(anomaly, site.clone()));
     }
 
     /// Says something once, until it is settled.

@@ -50,7 +50,7 @@ pub(super) fn late_publication(group: &Group, run: &EmergencyFailover, now: Time
     published_now(group, run, &unpublished(error, now), now)
 }
 
-/// When the new primary is lost, the run ends: the next telling of that begins the next emergency.
+/// When the new primary is lost, the run ends: the next report of that begins the next emergency.
 pub(super) fn lost_again(group: &Group, run: &EmergencyFailover, lost: &PrimaryLost, now: Timestamp) -> Verdict {
     if lost.source.is_none() || lost.source != run.target_site {
         return Verdict::nothing();

@@ -6,11 +6,11 @@ use bloodraven_types::words::{EmergencyCause, EmergencyPhase, EmergencyWaitReaso
 use bloodraven_types::{Epoch, EventReason, Group, Revision, RunId, SiteName, Timestamp, annotation};
 
 use super::record::{event, not_waiting, waiting};
-use crate::claimant::{self, Claimant, NotYours};
+use crate::claimant::{self, ClaimRefusal, Claimant};
 use crate::history;
 use crate::step::{Step, Verdict, Write};
 
-/// The first telling of a loss.
+/// The first report of a loss.
 pub(super) fn begin(group: &Group, run_id: RunId, lost: &PrimaryLost, now: Timestamp) -> Verdict {
     let run = fresh(run_id, lost, now);
     begin_or_wait(group, run, lost, now)
@@ -26,7 +26,7 @@ fn begin_or_wait(group: &Group, run: EmergencyFailover, lost: &PrimaryLost, now:
     }
 }
 
-/// The loss is known and something stood in the way: looked at again with each telling (level-triggered).
+/// The loss is known and something stood in the way: looked at again with each report (level-triggered).
 pub(super) fn told_again(group: &Group, run: &EmergencyFailover, lost: &PrimaryLost, now: Timestamp) -> Verdict {
     let mut run = run.clone();
     run.cause = lost.cause;
@@ -84,13 +84,13 @@ fn take(
     };
     let taken = claimant::take(group, &claimant, now).map_err(|refused| EmergencyWaiting {
         reason: match refused {
-            NotYours::Planned { .. } => EmergencyWaitReason::PlannedFailoverInProgress,
-            NotYours::Held { .. } => EmergencyWaitReason::AutomationHeld,
-            NotYours::Other { .. }
-            | NotYours::Deployment { .. }
-            | NotYours::LegacyRun
-            | NotYours::UnknownSite { .. }
-            | NotYours::Free => EmergencyWaitReason::ClaimHeld,
+            ClaimRefusal::Planned { .. } => EmergencyWaitReason::PlannedFailoverInProgress,
+            ClaimRefusal::Held { .. } => EmergencyWaitReason::AutomationHeld,
+            ClaimRefusal::Other { .. }
+            | ClaimRefusal::Deployment { .. }
+            | ClaimRefusal::LegacyRun
+            | ClaimRefusal::UnknownSite { .. }
+            | ClaimRefusal::Free => EmergencyWaitReason::ClaimHeld,
         },
         detail: refused.to_string(),
     })?;

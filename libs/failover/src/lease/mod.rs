@@ -41,6 +41,6 @@ mod promises;
 mod waiter;
 
 pub use change::OPEN_WITHIN;
-pub use holder::{Action, FenceCause, Holder, HolderSettings, Input, Lend, PeerAnswer, ServerState};
+pub use holder::{Action, FenceCause, GuardTimeout, Holder, HolderSettings, Input, PeerAnswer, ServerState};
 pub use promises::{PromiseBook, PromiseRecord};
 pub use waiter::{AckersStopped, Proof, Verdict, Waiter};

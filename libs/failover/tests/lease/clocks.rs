@@ -1,7 +1,7 @@
 //! The margins of the lease: no clock agrees with another, and none is more than 1.5 % fast or slow.
 
 use bloodraven_failover::lease::{
-    Action, Holder, Input, Lend, PeerAnswer, PromiseBook, PromiseRecord, Verdict, Waiter, change,
+    Action, GuardTimeout, Holder, Input, PeerAnswer, PromiseBook, PromiseRecord, Verdict, Waiter, change,
 };
 use bloodraven_types::{LeaseDuration, LeaseEpoch, MonotonicTime, WriteLease};
 
@@ -41,7 +41,7 @@ fn last_write(speed: u64, held: &WriteLease, promised: Option<u64>) -> u64 {
         if holder.handle(clock, Input::Tick).contains(&Action::Kill) {
             return guard_fences.max(now);
         }
-        if let Lend::Seconds(idle) = holder.lend(clock) {
+        if let GuardTimeout::Seconds(idle) = holder.guard_timeout(clock) {
             // The guard looks every second.
             guard_fences = guard_fences.max(now + (u64::from(idle) + 1) * 1000);
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bloodraven_failover::lease::{
-    Action, FenceCause, Holder, HolderSettings, Input, Lend, PeerAnswer, ServerState, change,
+    Action, FenceCause, GuardTimeout, Holder, HolderSettings, Input, PeerAnswer, ServerState, change,
 };
 use bloodraven_types::{LeaseContent, LeaseDuration, LeaseEpoch, LeaseState, SiteName, WriteLease};
 
@@ -386,10 +386,10 @@ fn a_reader_makes_no_lease() {
 #[test]
 fn the_guard_is_taken_only_with_proof() {
     let mut holder = Holder::new(settings(10), at(0));
-    assert_eq!(holder.lend(at(0)), Lend::Nothing);
+    assert_eq!(holder.guard_timeout(at(0)), GuardTimeout::Nothing);
     holder.handle(at(0), looked(0, true));
     holder.handle(at(10), Input::Read(Some(lease("2", 5, ME))));
-    assert_eq!(holder.lend(at(10)), Lend::Nothing);
+    assert_eq!(holder.guard_timeout(at(10)), GuardTimeout::Nothing);
     holder.handle(at(20), renewed(10, "3"));
-    assert_eq!(holder.lend(at(20)), Lend::Seconds(8));
+    assert_eq!(holder.guard_timeout(at(20)), GuardTimeout::Seconds(8));
 }

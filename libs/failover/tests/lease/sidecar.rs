@@ -146,22 +146,22 @@ fn a_promise_is_kept_before_it_is_given() {
     assert_eq!(consent(&mut sidecar, 500), Some(Duration::from_millis(10_000)));
 }
 
-/// The guard is lent nothing by a sidecar that has just found its server open, and something once a renewal was accepted; a fence
+/// The guard's lock is not held by a sidecar that has just found its server open, and is once a renewal was accepted; a fence
 /// that is not read back shuts applications out, and they are let in as soon as it is. X-LEASE-01, X-LEASE-03
 #[test]
 fn the_guard_and_the_fence() {
     let mut found_open = begun(Left::default());
     found_open.handle(at(1), looked(0, true, false));
-    assert!(!lends(&found_open.handle(at(2), Event::Tick)));
+    assert!(!holds_guard(&found_open.handle(at(2), Event::Tick)));
 
     let mut sidecar = holding();
-    assert!(lends(&sidecar.handle(at(40), Event::Tick)));
+    assert!(holds_guard(&sidecar.handle(at(40), Event::Tick)));
     let paused = sidecar.handle(at(60_000), Event::Tick);
     assert!(matches!(
         paused.as_slice(),
         [Work::Say(Notice::FenceBegun(_)), Work::Fence, ..]
     ));
-    assert!(!lends(&paused), "{paused:?}");
+    assert!(!holds_guard(&paused), "{paused:?}");
     let sharper = sidecar.handle(at(61_100), Event::Tick);
     assert!(sharper.contains(&Work::ShutOut), "{sharper:?}");
     let proven = sidecar.handle(at(61_200), looked(61_150, false, true));
@@ -175,7 +175,7 @@ fn the_guard_and_the_fence() {
 }
 
 /// Whether the guard's lock is to be held.
-fn lends(work: &[Work]) -> bool {
+fn holds_guard(work: &[Work]) -> bool {
     work.iter().any(|one| matches!(one, Work::Guard(_)))
 }
 
@@ -218,10 +218,14 @@ fn the_guard_waits_for_a_restarted_sidecar() {
     let mut restarted = restarted(&sidecar);
     restarted.handle(at(2), looked(1, true, false));
     let work = restarted.handle(at(250), Event::Tick);
-    assert_eq!((told_until(&work), lends(&work)), (None, false), "{work:?}");
+    assert_eq!((told_until(&work), holds_guard(&work)), (None, false), "{work:?}");
     renew(&mut restarted, 300);
     let work = restarted.handle(at(500), Event::Tick);
-    assert_eq!((told_until(&work), lends(&work)), (Some(at(9_300)), true), "{work:?}");
+    assert_eq!(
+        (told_until(&work), holds_guard(&work)),
+        (Some(at(9_300)), true),
+        "{work:?}"
+    );
 }
 
 /// A fence of the guard is told once, also to a sidecar that was started after it; one that the sidecar has asked for is its own. X-LEASE-05

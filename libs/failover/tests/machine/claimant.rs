@@ -1,7 +1,7 @@
 //! The claim as other actors take, renew and release it.
 
 use bloodraven_failover::claim::{Claim, holder};
-use bloodraven_failover::claimant::{Claimant, NotYours, lapse, release, take};
+use bloodraven_failover::claimant::{ClaimRefusal, Claimant, lapse, release, take};
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{ConfigDuration, Epoch, EventReason, Group, Outcome, Phase, Reason, RunId, WaitReason};
 use uuid::Uuid;
@@ -76,7 +76,7 @@ fn only_the_holder_releases() {
         assert!(
             matches!(
                 refused,
-                NotYours::Other {
+                ClaimRefusal::Other {
                     kind: ClaimKind::Update,
                     ..
                 }
@@ -86,14 +86,14 @@ fn only_the_holder_releases() {
     }
     assert_eq!(
         release(&groups::orders(), ClaimKind::Update, "updater"),
-        Err(NotYours::Free)
+        Err(ClaimRefusal::Free)
     );
     // A planned run's claim is the run's own, by whatever name it is asked for.
     let world = World::at_phase(Phase::Draining);
     let owner = world.run().run_id.to_string();
     assert!(matches!(
         release(&world.group, ClaimKind::PlannedFailover, &owner),
-        Err(NotYours::Planned { .. })
+        Err(ClaimRefusal::Planned { .. })
     ));
 }
 
@@ -115,11 +115,14 @@ fn a_run_keeps_others_out_while_it_owns_the_claim() {
     let mut held = groups::orders();
     held.status.planned_failover_hold = Some(groups::hold(RunId::new(Uuid::from_u128(5))));
     let refused = take(&held, &claimant(ClaimKind::Recovery, "updater"), at(5)).unwrap_err();
-    assert!(matches!(refused, NotYours::Held { since: Some(_), .. }), "{refused}");
+    assert!(
+        matches!(refused, ClaimRefusal::Held { since: Some(_), .. }),
+        "{refused}"
+    );
     let mut legacy = groups::orders();
     legacy.status.legacy_run = Some(serde_json::json!({ "phase": "Resuming" }));
     let refused = take(&legacy, &claimant(ClaimKind::Update, "updater"), at(5));
-    assert_eq!(refused, Err(NotYours::LegacyRun));
+    assert_eq!(refused, Err(ClaimRefusal::LegacyRun));
 }
 
 /// Each actor that may own the sites makes a request wait with a reason of its own, told once, whether it comes before the validation or
@@ -183,7 +186,7 @@ fn updates_and_restores_honour_deployment_holds() {
         let result = take(&group, &claimant(kind, "somebody"), at(5));
         let honours = matches!(kind, ClaimKind::Update | ClaimKind::Restore);
         match result {
-            Err(NotYours::Deployment { detail, .. }) if honours => assert!(detail.contains("\"web\""), "{detail}"),
+            Err(ClaimRefusal::Deployment { detail, .. }) if honours => assert!(detail.contains("\"web\""), "{detail}"),
             Ok(_) if !honours => {}
             other => panic!("{kind}: {other:?}"),
         }
@@ -212,7 +215,7 @@ fn a_rotation_of_the_target_is_not_waited_for() {
         }
     }
     let unknown = take(&groups::orders(), &rotation(Some("nowhere")), at(0));
-    assert!(matches!(unknown, Err(NotYours::UnknownSite { .. })), "{unknown:?}");
+    assert!(matches!(unknown, Err(ClaimRefusal::UnknownSite { .. })), "{unknown:?}");
 }
 
 /// A renewal keeps the taking and its epoch, counts, and may change the time to live. spec: PF-CLM-01

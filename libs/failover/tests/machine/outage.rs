@@ -40,7 +40,7 @@ fn the_outage_is_between_two_proofs() {
     assert_eq!(of_planned(&run), Spans::default(), "it has not ended");
 }
 
-/// An emergency's outage is from the telling of the loss to the promotion; one that promoted no site has none. spec: X-OBS-01
+/// An emergency's outage is from the report of the loss to the promotion; one that promoted no site has none. spec: X-OBS-01
 #[test]
 fn an_emergencys_outage_begins_with_the_loss() {
     let run = |outcome: &str| -> EmergencyFailover {

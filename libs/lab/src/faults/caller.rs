@@ -37,7 +37,7 @@ impl CallerProxy {
         let address = listener.local_addr().map_err(failed)?;
         let (of_caller, of_others) = (TcpFaultProxy::start(server).await?, TcpFaultProxy::start(server).await?);
         let end = CancellationToken::new();
-        let ways = Ways {
+        let ways = Routes {
             listen: address,
             caller: caller.to_owned(),
             of_caller: of_caller.address(),
@@ -76,14 +76,14 @@ impl CallerProxy {
 
 /// Where a connection goes.
 #[derive(Clone)]
-struct Ways {
+struct Routes {
     listen: SocketAddr,
     caller: String,
     of_caller: SocketAddr,
     of_others: SocketAddr,
 }
 
-async fn accept(listener: TcpListener, ways: Ways, end: CancellationToken) {
+async fn accept(listener: TcpListener, ways: Routes, end: CancellationToken) {
     loop {
         let Ok((client, from)) = listener.accept().await else {
             // Out of descriptors, say: a moment later there may be some.
@@ -94,7 +94,7 @@ async fn accept(listener: TcpListener, ways: Ways, end: CancellationToken) {
     }
 }
 
-async fn relay(mut client: TcpStream, from: SocketAddr, ways: Ways) {
+async fn relay(mut client: TcpStream, from: SocketAddr, ways: Routes) {
     let (of_caller, of_others) = (ways.of_caller, ways.of_others);
     let is_caller = tokio::task::spawn_blocking(move || is_from(&ways.caller, from.port(), ways.listen.port())).await;
     let way = if is_caller.unwrap_or(false) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use bloodraven_sim::campaign::{Campaign, Caught, Report, catch_mutants};
 use bloodraven_sim::mutant::Mutant;
-use bloodraven_sim::story::{Plot, Script, Telling, Trace, shrink, tell};
+use bloodraven_sim::story::{Playback, Plot, Script, Trace, shrink, tell};
 use clap::Parser;
 
 /// A story is made of small allocations: a quarter of the time goes with the usual allocator.
@@ -40,7 +40,7 @@ struct Options {
     /// With --seed: of the script's disturbances only those of these numbers; an empty list is none.
     #[arg(long, requires = "seed", value_parser = parse_numbers)]
     only: Option<Numbers>,
-    /// With --seed: in fair weather, so that nothing goes wrong but what the script names.
+    /// With --seed: on a bus without faults, so that nothing goes wrong but what the script names.
     #[arg(long, requires = "seed")]
     calm: bool,
     /// Plays every deliberate mistake until it is found, before the seeds. With --json they are played too.
@@ -218,7 +218,7 @@ fn one(options: &Options, seed: u64) -> anyhow::Result<bool> {
     println!("{script}");
     let told = tell(
         &script,
-        Telling {
+        Playback {
             journal: options.trace,
             mutant: options.mutant,
         },
@@ -243,11 +243,11 @@ fn one(options: &Options, seed: u64) -> anyhow::Result<bool> {
         return Ok(true);
     };
     if options.only.is_none() && !options.calm {
-        let telling = Telling {
+        let playback = Playback {
             journal: false,
             mutant: options.mutant,
         };
-        let smallest = shrink(&script, telling, first.invariant);
+        let smallest = shrink(&script, playback, first.invariant);
         println!("smallest: {smallest}");
         println!("play it: {}", command(&script, &smallest, options.mutant));
     }

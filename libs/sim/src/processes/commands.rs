@@ -8,7 +8,7 @@ use bloodraven_controllers::lag_watcher::LagWatcher;
 use bloodraven_controllers::promoter::Promoter;
 use bloodraven_controllers::publisher::Publisher;
 use bloodraven_controllers::topology_manager::TopologyManager;
-use bloodraven_controllers::topology_manager::sights::Sights;
+use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
 use bloodraven_controllers::topology_manager::steps::Steps;
 use bloodraven_controllers::{CancelFlag, GivenCommand};
 use bloodraven_types::{Command, Fact, RunRef};
@@ -74,7 +74,7 @@ impl World {
     }
 
     /// Carries out the commands of the topology manager, and shares what it knows with the tasks of that process.
-    pub(super) fn topology_manager(&self, shared: (Steps, Sights)) -> SimTopologyManager {
+    pub(super) fn topology_manager(&self, shared: (Steps, LatestProbes)) -> SimTopologyManager {
         TopologyManager::new(self.step_context(), (self.bus(), self.sidecars()), shared)
     }
 

@@ -64,7 +64,7 @@ impl Processes {
             roles: Vec::new(),
         };
         processes.hearing(STATUS_WRITER, Hears::Facts, |role, inbox| {
-            Box::pin(writer::keep(role, inbox))
+            Box::pin(writer::run(role, inbox))
         });
         processes.hearing(ADMISSION, Hears::Changes, |role, inbox| {
             Box::pin(admission::serve(role, inbox))

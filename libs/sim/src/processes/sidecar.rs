@@ -229,7 +229,7 @@ impl SimServer {
 
 fn no_answer(look: NoLook) -> LocalError {
     match look {
-        NoLook::Gone => LocalError::Gone("nobody listens".to_owned()),
+        NoLook::Gone => LocalError::Gone("the socket refuses connections".to_owned()),
         NoLook::Silent | NoLook::Refused(_) => LocalError::Silent("no answer".to_owned()),
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bloodraven_controllers::common::watched_groups::GroupFeed;
 use bloodraven_controllers::topology_manager::goes_on;
 use bloodraven_controllers::topology_manager::group::{self, GroupContext, Presence, Task};
-use bloodraven_controllers::topology_manager::sights::Sights;
+use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
 use bloodraven_controllers::topology_manager::steps::Steps;
 use bloodraven_failover::detection::PrimarySight;
 use bloodraven_types::RunId;
@@ -23,9 +23,9 @@ use crate::mutant::Mutant;
 use crate::world::World;
 
 /// The world's bus answers in the place of a process that lives.
-struct Signs;
+struct PresenceAnswers;
 
-impl Presence for Signs {
+impl Presence for PresenceAnswers {
     async fn answer(&mut self, _: bool) -> bool {
         std::future::pending().await
     }
@@ -34,10 +34,14 @@ impl Presence for Signs {
 /// One life of the process: the tasks of the group, and the one that carries out commands, which holds them against what those see and do.
 pub(super) async fn serve((mut role, changes): (Role, Inbox), (commanded, commands): (Role, Inbox)) {
     let world = role.world.clone();
-    let shared = (Steps::default(), Sights::default());
+    let shared = (Steps::default(), LatestProbes::default());
     let believes = world.state().errs(Mutant::ToldLossBelieved);
-    let sights = if believes { Sights::default() } else { shared.1.clone() };
-    let work = commanded.world.topology_manager((shared.0.clone(), sights));
+    let latest_probes = if believes {
+        LatestProbes::default()
+    } else {
+        shared.1.clone()
+    };
+    let work = commanded.world.topology_manager((shared.0.clone(), latest_probes));
     let owner = format!("topology-manager-{}", role.random.next());
     let tasks = look_after(&world, changes, goes_on, |feed| begin(&mut role, &shared, &owner, feed));
     futures::join!(tasks, commands::serve(commanded, commands, work));
@@ -45,7 +49,7 @@ pub(super) async fn serve((mut role, changes): (Role, Inbox), (commanded, comman
 
 fn begin(
     role: &mut Role,
-    (steps, sights): &(Steps, Sights),
+    (steps, latest_probes): &(Steps, LatestProbes),
     owner: &str,
     feed: &mut GroupFeed,
 ) -> Vec<BoxFuture<'static, ()>> {
@@ -59,14 +63,14 @@ fn begin(
         ctx: world.step_context(),
         bus: world.bus(),
         sidecars: world.sidecars(),
-        sights: sights.clone(),
+        latest_probes: latest_probes.clone(),
         ids: Arc::new(ids),
         owner: owner.to_owned(),
         report: Arc::new(|_, _| {}),
         cancel: Default::default(),
     };
     let (seen, told) = watch::channel(PrimarySight::Undecided);
-    let presence = async { Some(Signs) }.boxed();
+    let presence = async { Some(PresenceAnswers) }.boxed();
     let generation = steps.generation(&feed.latest().key);
     let begun = group::tasks(context, || feed.subscribe(), generation, (presence, seen));
     let acts = |name: &str| {
@@ -80,9 +84,9 @@ fn begin(
 }
 
 /// Notes what the topology manager tells of the primary.
-async fn note(world: World, mut sights: watch::Receiver<PrimarySight>) {
-    while sights.changed().await.is_ok() {
-        let name = match &*sights.borrow_and_update() {
+async fn note(world: World, mut latest_probes: watch::Receiver<PrimarySight>) {
+    while latest_probes.changed().await.is_ok() {
+        let name = match &*latest_probes.borrow_and_update() {
             PrimarySight::Present(site) => format!("Present {site}"),
             PrimarySight::Undecided => "Undecided".to_owned(),
             PrimarySight::Alive { site, .. } => format!("Alive {site}"),

@@ -116,7 +116,7 @@ impl LaterReceipt for Acknowledgement {
 }
 
 /// Keeps the records for one life, with the loop that ships. What comes while it is busy waits in the memory of the process.
-pub(super) async fn keep(role: Role, inbox: Inbox) {
+pub(super) async fn run(role: Role, inbox: Inbox) {
     let world = &role.world;
     let input = |(body, _, receipt): (Body, bool, Acknowledgement)| match body {
         Body::Changed(group) => Some(RecordInput::Changed(group)),
@@ -143,7 +143,7 @@ pub(super) async fn keep(role: Role, inbox: Inbox) {
             )
             .with_pending_facts(inputs.pending)
             .looking(world.looks())
-            .keep(inputs.mailbox, &|_, _| {})
+            .run(inputs.mailbox, &|_, _| {})
         })
         .await;
 }

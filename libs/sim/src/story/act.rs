@@ -146,7 +146,7 @@ impl WorldState {
             source_server_uuid: None,
             source_gtid_set: None,
             lease: LeaseSight::Lapsed,
-            detail: "somebody says so".to_owned(),
+            detail: "a false report".to_owned(),
         };
         self.deliver(Body::Fact(about, Fact::PrimaryLost(lost)));
     }
@@ -348,9 +348,9 @@ impl WorldState {
         self.api.lease_late = Duration::ZERO;
         self.published.labels_fail = false;
         self.published.dns_fails = false;
-        self.post.weather.lost = 0;
-        self.post.weather.doubled = 0;
-        self.post.weather.delay = Duration::from_micros(200)..=Duration::from_micros(800);
+        self.post.faults.lost = 0;
+        self.post.faults.doubled = 0;
+        self.post.faults.delay = Duration::from_micros(200)..=Duration::from_micros(800);
         let sites: Vec<SiteName> = self.servers.keys().cloned().collect();
         for site in sites {
             self.change(site.as_str(), |server| {

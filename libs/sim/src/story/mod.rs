@@ -21,5 +21,5 @@ pub use disturbance::{Disturbance, OnApi, OnCache, OnObject, OnProcess, OnServer
 pub use lease::{TROUBLE_UNTIL, Terms};
 pub use script::{FAULTS_UNTIL, Plot, REQUEST_AT, Script};
 pub use shrink::shrink;
-pub use tell::{EndState, Telling, Told, tell};
+pub use tell::{EndState, Playback, Told, tell};
 pub use trace::Trace;

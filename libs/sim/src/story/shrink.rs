@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use super::script::Script;
-use super::tell::{Telling, tell};
+use super::tell::{Playback, tell};
 use crate::invariant::Invariant;
 
 /// The smallest script found that still violates the invariant, told the same way.
-pub fn shrink(script: &Script, telling: Telling, invariant: Invariant) -> Script {
+pub fn shrink(script: &Script, playback: Playback, invariant: Invariant) -> Script {
     let fails = |script: &Script| {
-        let told = tell(script, telling);
+        let told = tell(script, playback);
         told.violations.iter().any(|violation| violation.invariant == invariant)
     };
     let mut smallest = script.clone();
@@ -38,7 +38,7 @@ fn candidates(script: &Script) -> Vec<Script> {
 }
 
 impl Script {
-    /// The same script in fair weather: no message is lost, doubled or late, and no write is at risk but those named.
+    /// The same script in fair faults: no message is lost, doubled or late, and no write is at risk but those named.
     #[must_use]
     pub fn calm(&self) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! Telling a script: the world is built, all processes act, things go wrong, everything is healed, and the world is judged.
+//! Playback a script: the world is built, all processes act, things go wrong, everything is healed, and the world is judged.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -27,7 +27,7 @@ const CACHE_REST: Duration = Duration::from_secs(55);
 
 /// How a script is told.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Telling {
+pub struct Playback {
     /// Whether everything that happens is written down.
     pub journal: bool,
     /// A deliberate mistake.
@@ -56,8 +56,8 @@ pub struct Told {
 }
 
 /// Tells a script.
-pub fn tell(script: &Script, telling: Telling) -> Told {
-    let world = prepare(script, telling);
+pub fn tell(script: &Script, playback: Playback) -> Told {
+    let world = prepare(script, playback);
     let processes = Processes::new(
         &world,
         Plan {
@@ -109,7 +109,7 @@ pub fn tell(script: &Script, telling: Telling) -> Told {
     }
 }
 
-fn prepare(script: &Script, telling: Telling) -> World {
+fn prepare(script: &Script, playback: Playback) -> World {
     let mut setting = Setting::new(script.seed).lag(script.lag);
     if script.reader {
         setting = setting.with_reader();
@@ -131,16 +131,16 @@ fn prepare(script: &Script, telling: Telling) -> World {
     }
     let world = setting.build();
     let mut state = world.state();
-    if !telling.journal {
+    if !playback.journal {
         state.journal = Journal::closed();
     }
-    state.mutant = telling.mutant;
+    state.mutant = playback.mutant;
     state.lingering = script.lingering;
     state.half_sent = script.seed.is_multiple_of(3);
     state.api.misfortune = script.misfortune;
-    state.post.weather.lost = script.lost;
-    state.post.weather.doubled = script.doubled;
-    state.post.weather.delay = Duration::from_micros(200)..=script.delay.max(Duration::from_micros(800));
+    state.post.faults.lost = script.lost;
+    state.post.faults.doubled = script.doubled;
+    state.post.faults.delay = Duration::from_micros(200)..=script.delay.max(Duration::from_micros(800));
     for disturbance in &script.disturbances {
         match disturbance.when {
             When::At(at) => state.plan(at, disturbance.what.clone()),

@@ -35,7 +35,7 @@ fn context(world: &World) -> GroupContext<impl Database, impl GroupStore, impl C
         ctx: StepContext::new(world.database(), world.store(), world.clock()),
         bus: world.bus(),
         sidecars: (),
-        sights: Sights::default(),
+        latest_probes: LatestProbes::default(),
         ids: Arc::new(|| RunId::new(Uuid::from_u128(1))),
         owner: "topology-manager 1".to_owned(),
         report: Arc::new(|_, _| {}),

@@ -25,7 +25,7 @@ const SESSIONS: Duration = Duration::from_secs(5);
 
 /// What a fence came to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fenced {
+pub struct SessionsEnded {
     /// How many sessions of applications were ended.
     pub ended: u32,
 }
@@ -39,7 +39,7 @@ pub async fn fence_foreign<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
     site: &SiteName,
-) -> Result<Fenced, Blocked> {
+) -> Result<SessionsEnded, Blocked> {
     let group = ctx.store.get(key).await?;
     let mut session = ctx.sessions.checked(&address(&group, site)?).await?;
     // Before the lock: taking it would end the session of a run that is at work on the primary.
@@ -56,7 +56,7 @@ pub async fn fence_foreign<D: Database, S: GroupStore, C: Clock>(
     let role = group.site(site).map_or("", |site| site.role.as_str());
     let message = format!("site \"{site}\" took writes and is never promoted ({role}); {ended} sessions were ended");
     told(ctx, &group, site, &message).await;
-    Ok(Fenced { ended })
+    Ok(SessionsEnded { ended })
 }
 
 /// Fences one of several writers for the one that is kept: only under the claim, and only while the kept one is seen to take writes.
@@ -68,7 +68,7 @@ pub async fn fence_second_writer<D: Database, S: GroupStore, C: Clock>(
     key: &GroupKey,
     owner: &str,
     (resolution, site): (&Resolution, &SiteName),
-) -> Result<Fenced, Blocked> {
+) -> Result<SessionsEnded, Blocked> {
     let group = ctx.store.get(key).await?;
     let taken = take(ctx, &group, owner, site, |status| status).await?;
     let fenced = second_writer(ctx, &taken, resolution, site).await;
@@ -80,7 +80,7 @@ pub async fn fence_second_writer<D: Database, S: GroupStore, C: Clock>(
         resolution.by.as_str()
     );
     told(ctx, &group, site, &message).await;
-    Ok(Fenced { ended })
+    Ok(SessionsEnded { ended })
 }
 
 async fn second_writer<D: Database, S: GroupStore, C: Clock>(

@@ -12,14 +12,14 @@ pub mod reclone;
 pub mod schedule;
 
 use bloodraven_failover::claim::{self, Claim};
-use bloodraven_failover::claimant::{self, Claimant, NotYours};
+use bloodraven_failover::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_failover::repair::{self, reassert::NotNow};
 use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, ServerAddress, StoreError};
 use bloodraven_types::annotation::RECOVERY_CLAIM;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, GroupStatus};
 use bloodraven_types::{ConfigDuration, Epoch, Group, GroupKey, SiteName};
 
-pub use fence::{Fenced, fence_foreign, fence_second_writer};
+pub use fence::{SessionsEnded, fence_foreign, fence_second_writer};
 pub use reassert::reassert;
 
 use crate::common::step_context::StepContext;
@@ -37,7 +37,7 @@ pub enum Blocked {
     Owned(Claim),
     /// The claim is not to be had.
     #[error(transparent)]
-    Claim(#[from] NotYours),
+    Claim(#[from] ClaimRefusal),
     /// The live answers do not allow it.
     #[error(transparent)]
     Evidence(#[from] NotNow),

@@ -17,7 +17,7 @@ const PASSING: [u16; 4] = [1205, 1213, 1290, 1836];
 ///
 /// # Errors
 /// Says what is in the way; the rest is done at the next try.
-pub async fn keep<D: Database, S: GroupStore, C: Clock>(
+pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
     owner: &str,

@@ -144,7 +144,7 @@ pub enum FenceCause {
 
 /// How long the guard's session may be idle before the server ends it, and mysqld's own event fences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lend {
+pub enum GuardTimeout {
     /// Set `wait_timeout` to this many seconds, hold the lock, and be heard of before.
     Seconds(u32),
     /// Leave the session as it is: neither ping it nor take the lock.

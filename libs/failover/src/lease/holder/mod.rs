@@ -26,7 +26,7 @@ use bloodraven_types::{HolderIdentity, LeaseDuration, LeaseEpoch, MonotonicTime,
 
 use super::change::OPEN_WITHIN;
 
-pub use messages::{Action, FenceCause, HolderSettings, Input, Lend, PeerAnswer};
+pub use messages::{Action, FenceCause, GuardTimeout, HolderSettings, Input, PeerAnswer};
 
 /// How often the server is looked at, and the guard's session is pinged where that is due.
 pub const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -208,8 +208,8 @@ impl Holder {
         }
     }
 
-    /// What the guard's session is lent: it never outlives what allows the writes, the event's second included.
-    pub fn lend(&self, now: MonotonicTime) -> Lend {
+    /// How long the guard's session may be idle: it never outlives what allows the writes, the event's second included.
+    pub fn guard_timeout(&self, now: MonotonicTime) -> GuardTimeout {
         // A promoter may open the server right after this, within its second of sending the grant.
         let idle = self
             .shortest()
@@ -217,8 +217,8 @@ impl Holder {
             .saturating_sub(OPEN_WITHIN)
             .saturating_sub(GUARD_TAKES);
         let whole = |span: Duration| match u32::try_from(span.as_secs()).unwrap_or(u32::MAX) {
-            0 => Lend::Nothing,
-            seconds => Lend::Seconds(seconds),
+            0 => GuardTimeout::Nothing,
+            seconds => GuardTimeout::Seconds(seconds),
         };
         match &self.standing {
             ServerState::ReadOnly { .. } | ServerState::Gone { .. } => whole(idle),
@@ -228,7 +228,7 @@ impl Holder {
                 saw_it_open,
                 deadline: _,
             } if proof.is_some() || *saw_it_open => whole(limit.since(now).saturating_sub(GUARD_TAKES).min(idle)),
-            ServerState::Unseen | ServerState::Writable { .. } | ServerState::Fencing(_) => Lend::Nothing,
+            ServerState::Unseen | ServerState::Writable { .. } | ServerState::Fencing(_) => GuardTimeout::Nothing,
         }
     }
 

@@ -2,7 +2,7 @@
 //! has to do for them.
 //!
 //! ```text
-//! loop ── Event { time, look, answer, spec } ─► Sidecar ── Work { look, renew, ask, fence, lend the guard, keep } ─► loop
+//! loop ── Event { time, look, answer, spec } ─► Sidecar ── Work { look, renew, ask, fence, hold the guard, keep } ─► loop
 //! ```
 //!
 //! The loop has every [`Work`] carried out beside it and hands in what came of it. Time comes first: a process that was paused takes
@@ -26,11 +26,11 @@ pub use settings::SiteSettings;
 use self::epochs::Epochs;
 use self::guard::Guard;
 use self::selftest::{REHEARSE_AGAIN, REHEARSE_EVERY, SelfTest};
-use super::{Action, Holder, Input, Lend, PromiseBook, PromiseRecord, ServerState, change};
+use super::{Action, GuardTimeout, Holder, Input, PromiseBook, PromiseRecord, ServerState, change};
 
 /// How long a rehearsal may take.
 const REHEARSED_WITHIN: Duration = Duration::from_secs(5);
-/// What the guard is lent in a group without a write lease: it is there and never fences.
+/// The guard's timeout in a group without a write lease: it is there and never fences.
 const WITHOUT_LEASE_SECONDS: u32 = 60;
 
 /// What an earlier process left on disk.
@@ -232,7 +232,7 @@ impl Sidecar {
             work.push(Work::Look);
         }
         self.wake_guard(work);
-        self.lend(now, work);
+        self.hold_guard(now, work);
         self.tell_guard(now, work);
         self.rehearse(now, work);
         let lease = self.holder.as_ref().filter(|holder| holder.no_news_since().is_none());
@@ -253,19 +253,19 @@ impl Sidecar {
     }
 
     /// Pings the guard, or leaves it alone.
-    fn lend(&mut self, now: MonotonicTime, work: &mut Vec<Work>) {
-        let lend = match (&self.told, &self.holder) {
-            (Some(told), _) if !told.enabled => Lend::Seconds(WITHOUT_LEASE_SECONDS),
-            (_, Some(holder)) => holder.lend(now),
-            (_, None) => Lend::Nothing,
+    fn hold_guard(&mut self, now: MonotonicTime, work: &mut Vec<Work>) {
+        let timeout = match (&self.told, &self.holder) {
+            (Some(told), _) if !told.enabled => GuardTimeout::Seconds(WITHOUT_LEASE_SECONDS),
+            (_, Some(holder)) => holder.guard_timeout(now),
+            (_, None) => GuardTimeout::Nothing,
         };
-        match lend {
-            Lend::Seconds(seconds) if !self.under_way.guard => {
+        match timeout {
+            GuardTimeout::Seconds(seconds) if !self.under_way.guard => {
                 self.under_way.guard = true;
                 work.push(Work::Guard(seconds));
             }
-            Lend::Seconds(_) => {}
-            Lend::Nothing => self.test.guard_held = false,
+            GuardTimeout::Seconds(_) => {}
+            GuardTimeout::Nothing => self.test.guard_held = false,
         }
     }
 

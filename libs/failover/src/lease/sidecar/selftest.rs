@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_types::MonotonicTime;
 
 use super::messages::NoLook;
-use crate::lease::{FenceCause, Holder, Lend, ServerState};
+use crate::lease::{FenceCause, GuardTimeout, Holder, ServerState};
 
 /// How often the path is rehearsed once it is sound, and before.
 pub(super) const REHEARSE_EVERY: Duration = Duration::from_secs(30);
@@ -54,17 +54,22 @@ impl SelfTest {
         if let Some(since) = holder.no_news_since() {
             problems.push(format!("no news of the lease for {:?}", now.since(since)));
         }
-        match (holder.standing(), holder.lend(now)) {
+        match (holder.standing(), holder.guard_timeout(now)) {
             (ServerState::Unseen | ServerState::Gone { .. }, _) => problems.push(self.why_unseen()),
             // A fence of a server that is away goes on until the server is back.
             (ServerState::Fencing(_), _) if self.failed_look.is_some() => problems.push(self.why_unseen()),
             (ServerState::Fencing(fencing), _) => {
                 problems.push(format!("the server is being fenced: {}", in_words(&fencing.cause)));
             }
-            (ServerState::ReadOnly { .. } | ServerState::Writable { .. }, Lend::Seconds(_)) if !self.guard_held => {
+            (ServerState::ReadOnly { .. } | ServerState::Writable { .. }, GuardTimeout::Seconds(_))
+                if !self.guard_held =>
+            {
                 problems.push("the guard's lock is not held".to_owned());
             }
-            (ServerState::ReadOnly { .. } | ServerState::Writable { .. }, Lend::Seconds(_) | Lend::Nothing) => {}
+            (
+                ServerState::ReadOnly { .. } | ServerState::Writable { .. },
+                GuardTimeout::Seconds(_) | GuardTimeout::Nothing,
+            ) => {}
         }
         problems
     }

@@ -402,7 +402,7 @@ impl World {
         }
     }
 
-    /// Takes a step in that another door than an input's has made.
+    /// Takes a step in that was not made from an input.
     pub(crate) fn take(&mut self, step: Step) {
         self.commit(&step);
         self.effects.extend(step.effects);

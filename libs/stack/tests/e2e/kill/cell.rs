@@ -39,12 +39,12 @@ pub(crate) struct Cell {
     /// that is said is repeated.
     without_quorum: bool,
     /// What is done to the binary, or to the bus.
-    harm: Harm,
+    harm: Fault,
 }
 
 /// What is done at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Harm {
+enum Fault {
     /// The binary is killed (`SIGKILL`) and started again.
     Kill,
     /// The binary is frozen (`SIGSTOP`) and goes on (`SIGCONT`) with all that it knew.
@@ -78,14 +78,14 @@ impl Cell {
             moment,
             pause,
             without_quorum: false,
-            harm: Harm::Kill,
+            harm: Fault::Kill,
         }
     }
 
     /// The same with a binary that is frozen rather than killed.
     pub(crate) const fn frozen(self) -> Self {
         Self {
-            harm: Harm::Freeze,
+            harm: Fault::Freeze,
             ..self
         }
     }
@@ -93,7 +93,7 @@ impl Cell {
     /// The bus loses all that it remembers at that moment; every binary runs on.
     pub(crate) const fn deleted_stream(moment: KillPoint) -> Self {
         Self {
-            harm: Harm::DeleteStream,
+            harm: Fault::DeleteStream,
             ..Self::new(None, moment, Duration::ZERO)
         }
     }
@@ -112,21 +112,21 @@ impl Cell {
         if self.without_quorum {
             lose_quorum(stack).await?;
         }
-        if self.harm == Harm::DeleteStream {
+        if self.harm == Fault::DeleteStream {
             await_stream(stack).await?;
         }
         let from = ledger.now();
         let (asked, hold) = self.moment.reach(scene).await?;
         let dead = Instant::now();
         let mut phase = None;
-        if self.harm == Harm::DeleteStream {
+        if self.harm == Fault::DeleteStream {
             delete_stream(stack).await?;
             phase = stack.record().await?.run().map(|run| run.phase);
         }
         if let Some(program) = self.program {
             match self.harm {
-                Harm::Freeze => stack.pause(program)?,
-                Harm::Kill | Harm::DeleteStream => kill_at_once(stack, program).await?,
+                Fault::Freeze => stack.pause(program)?,
+                Fault::Kill | Fault::DeleteStream => kill_at_once(stack, program).await?,
             }
             phase = stack.record().await?.run().map(|run| run.phase);
             self.check_phase(phase)?;
@@ -138,7 +138,7 @@ impl Cell {
         let (start, end) = tokio::join!(self.start(stack), stack.wait_for_end(&asked, self.pause + END_BUDGET));
         let (start, group, to_end) = (start?, end?, dead.elapsed());
         let run = asked.run(&group).ok_or("there is no run")?;
-        if self.harm == Harm::Freeze {
+        if self.harm == Fault::Freeze {
             scene.check_legal_end(run).await?;
         } else {
             scene.check_end(run, self.moment.outcome()).await?;
@@ -177,7 +177,7 @@ impl Cell {
         };
         tokio::time::sleep(self.pause).await;
         let started = Instant::now();
-        if self.harm == Harm::Freeze {
+        if self.harm == Fault::Freeze {
             stack.resume(program)?;
         } else {
             stack.start(program).await?;
@@ -196,7 +196,7 @@ impl Played {
 
     /// Whether the stream was deleted during the run.
     pub(crate) fn lost_its_story(&self) -> bool {
-        self.cell.harm == Harm::DeleteStream
+        self.cell.harm == Fault::DeleteStream
     }
 
     /// Whether the stream took nothing during the run.
@@ -217,9 +217,9 @@ impl fmt::Display for Cell {
         }
         let kind = match (self.without_quorum, self.harm) {
             (true, _) => "no quorum",
-            (false, Harm::Freeze) => "frozen",
-            (false, Harm::DeleteStream) => "deleted",
-            (false, Harm::Kill) => "",
+            (false, Fault::Freeze) => "frozen",
+            (false, Fault::DeleteStream) => "deleted",
+            (false, Fault::Kill) => "",
         };
         write!(formatter, " {kind:<9}")
     }

@@ -25,14 +25,14 @@ const EVENTS: Duration = Duration::from_secs(10);
 
 /// Sees to one group.
 #[derive(Clone)]
-pub(crate) struct Upkeep<D: Database, S: GroupStore, C: Clock> {
+pub(crate) struct Maintenance<D: Database, S: GroupStore, C: Clock> {
     pub(crate) ctx: StepContext<D, S, C>,
     pub(crate) report: Reporter,
     /// The owner of the claim: this life of this process.
     pub(crate) owner: String,
 }
 
-impl<D: Database, S: GroupStore, C: Clock> Upkeep<D, S, C> {
+impl<D: Database, S: GroupStore, C: Clock> Maintenance<D, S, C> {
     /// Takes in requests to reclone a site and carries them out, until cancelled.
     pub(crate) async fn reclones(self, mut group: watch::Receiver<Arc<Group>>, cancel: CancellationToken) {
         let (mut pause, mut told) = (LOOK, None);
@@ -82,7 +82,7 @@ impl<D: Database, S: GroupStore, C: Clock> Upkeep<D, S, C> {
         let mut told = None;
         loop {
             let known = group.borrow_and_update().clone();
-            let kept = schedule::keep(&self.ctx, &known.key, &self.owner).await;
+            let kept = schedule::reconcile(&self.ctx, &known.key, &self.owner).await;
             let done = kept.is_ok() && bloodraven_failover::schedule::due(&known, &self.owner).is_some();
             match kept {
                 Ok(enabled) if !enabled.is_empty() => {

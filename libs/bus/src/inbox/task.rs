@@ -57,7 +57,7 @@ struct StreamCopy {
 type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The task behind an inbox.
-pub(super) struct Pump {
+pub(super) struct InboxTask {
     connection: Connection,
     options: InboxOptions,
     subjects: SelectAll<Subscriber>,
@@ -77,7 +77,7 @@ pub(super) struct Pump {
     had_consumer: bool,
 }
 
-impl Pump {
+impl InboxTask {
     pub(super) async fn new(
         connection: Connection,
         options: InboxOptions,
@@ -97,7 +97,7 @@ impl Pump {
         let (control, controls) = mpsc::unbounded_channel();
         let mut progress = interval(PROGRESS);
         progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut pump = Self {
+        let mut task = Self {
             pull: Pull::new(inbox),
             ledger: Ledger::default(),
             heard: (Instant::now(), 0),
@@ -115,8 +115,8 @@ impl Pump {
             records,
             stop,
         };
-        pump.ensure(Duration::ZERO);
-        Ok(pump)
+        task.ensure(Duration::ZERO);
+        Ok(task)
     }
 
     pub(super) async fn run(mut self) {

@@ -10,7 +10,7 @@ use bloodraven_types::{GroupKey, MonotonicTime, ResourceVersion, SiteName};
 
 /// What was seen last of each group that this process looks at.
 #[derive(Clone, Debug, Default)]
-pub struct Sights(Arc<Mutex<BTreeMap<GroupKey, Seen>>>);
+pub struct LatestProbes(Arc<Mutex<BTreeMap<GroupKey, Seen>>>);
 
 #[derive(Debug, Default)]
 struct Seen {
@@ -30,11 +30,11 @@ pub enum LossEvidence {
     NotYet,
 }
 
-impl Sights {
+impl LatestProbes {
     /// What the sites say now. Said before a loss is told, so that the procedure that ends the lease finds it here.
     pub fn saw(&self, group: &GroupKey, sight: &PrimarySight) {
-        let mut sights = self.lock();
-        let seen = sights.entry(group.clone()).or_default();
+        let mut latest_probes = self.lock();
+        let seen = latest_probes.entry(group.clone()).or_default();
         if seen.primary.as_ref() != Some(sight) {
             seen.primary = Some(sight.clone());
         }
@@ -47,8 +47,8 @@ impl Sights {
 
     /// When this version of the lease was there at the latest, if this process has seen it.
     pub fn lease_read_at(&self, group: &GroupKey, version: &ResourceVersion) -> Option<MonotonicTime> {
-        let sights = self.lock();
-        let (seen, at) = sights.get(group)?.lease.as_ref()?;
+        let latest_probes = self.lock();
+        let (seen, at) = latest_probes.get(group)?.lease.as_ref()?;
         (seen == version).then_some(*at)
     }
 
@@ -59,8 +59,8 @@ impl Sights {
 
     /// What is to be believed of a loss of the group's primary. A process that does not look at the group has nothing against it.
     pub fn of_loss(&self, group: &GroupKey) -> LossEvidence {
-        let sights = self.lock();
-        match sights.get(group).and_then(|seen| seen.primary.as_ref()) {
+        let latest_probes = self.lock();
+        match latest_probes.get(group).and_then(|seen| seen.primary.as_ref()) {
             Some(PrimarySight::Present(site) | PrimarySight::Alive { site, .. }) => LossEvidence::Alive(site.clone()),
             Some(PrimarySight::SplitBrain(sites) | PrimarySight::ForeignWritable(sites)) => match sites.first() {
                 Some(site) => LossEvidence::Alive(site.clone()),
