@@ -107,9 +107,9 @@ impl Build {
             Self::Ledger => 120.0,
             Self::Simulator => 150.0,
             Self::TestSimulator => 300.0,
-            Self::Devtools => 400.0,
-            Self::Demonstration => 550.0,
-            Self::Everything | Self::DevImage => 600.0,
+            Self::Devtools => 750.0,
+            Self::Demonstration => 1000.0,
+            Self::Everything | Self::DevImage => 1050.0,
             Self::Plugin => 600.0,
             Self::Image => 1500.0,
         }

@@ -12,19 +12,26 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use crate::support::{RUN, TestResult, end, end_of, in_phase, plugin, request_is_removed};
 use crate::topology::{observed, pools};
 
+/// A run is asked for, followed and told, and on the same group a waiting one is withdrawn. spec: PF-CLI-01, PF-CLI-02
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_is_followed_or_withdrawn() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("plugin")).await?;
+    asked_for_followed_and_told(&stack).await?;
+    left_alone_or_withdrawn(&stack).await?;
+    stack.down().await?;
+    Ok(())
+}
+
 /// `promote --wait` prints each phase of its own run as it comes and ends with the outcome's exit code; `status` and
 /// `runs` tell the run afterwards; a request that is refused ends with its reason. The same run shows what a pool of connections and the
-/// programs' logs and metrics see of one. spec: PF-CLI-01, PF-CLI-02
-#[tokio::test(flavor = "multi_thread")]
-async fn a_run_is_asked_for_followed_and_told() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("plugin")).await?;
+/// programs' logs and metrics see of one.
+async fn asked_for_followed_and_told(stack: &Stack) -> TestResult {
+    observed::shows_a_fenced_primary(stack).await?;
+    let pool = pools::Pool::open(stack).await?;
 
-    observed::shows_a_fenced_primary(&stack).await?;
-    let pool = pools::Pool::open(&stack).await?;
-
-    let (code, said) = plugin(&stack, &["promote", "orders", "pdx", "--wait", "--timeout", "60s"]).await?;
+    let (code, said) = plugin(stack, &["promote", "orders", "pdx", "--wait", "--timeout", "60s"]).await?;
     assert_eq!(code, Some(0), "{said}");
-    pool.writes_to_the_new_primary(&stack).await?;
+    pool.writes_to_the_new_primary(stack).await?;
     let mut rest = said.as_str();
     for phase in ["phase: Fencing", "phase: Promoting", "] Succeeded"] {
         let at = rest
@@ -33,7 +40,7 @@ async fn a_run_is_asked_for_followed_and_told() -> TestResult {
         rest = rest.get(at..).unwrap_or_default();
     }
 
-    let (code, said) = plugin(&stack, &["status", "orders"]).await?;
+    let (code, said) = plugin(stack, &["status", "orders"]).await?;
     assert_eq!(code, Some(0), "{said}");
     assert!(
         said.contains("Outcome:   Succeeded") && said.contains("pdx accepts writes"),
@@ -45,12 +52,12 @@ async fn a_run_is_asked_for_followed_and_told() -> TestResult {
     let group = stack.record().await?;
     let run = group.run().ok_or("no run")?;
     assert_eq!(end(run), Some((Outcome::Succeeded, None)), "{run:#?}");
-    observed::is_told_under_one_id(&stack, run).await?;
+    observed::is_told_under_one_id(stack, run).await?;
     let run = run.run_id;
     stack.timeline(run).await?;
-    let (_, said) = plugin(&stack, &["runs", "orders", "--bus", bus]).await?;
+    let (_, said) = plugin(stack, &["runs", "orders", "--bus", bus]).await?;
     assert!(said.contains(&run.to_string()) && said.contains("Succeeded"), "{said}");
-    let (code, said) = plugin(&stack, &["runs", "orders", "latest", "--bus", bus]).await?;
+    let (code, said) = plugin(stack, &["runs", "orders", "latest", "--bus", bus]).await?;
     assert_eq!(code, Some(0), "{said}");
     for (kind, name) in [
         ("fact", "requested"),
@@ -64,24 +71,21 @@ async fn a_run_is_asked_for_followed_and_told() -> TestResult {
         assert!(told, "no {kind} {name} in\n{said}");
     }
 
-    let (code, said) = plugin(&stack, &["promote", "orders", "iad", "--expect", "ord", "--wait"]).await?;
+    let (code, said) = plugin(stack, &["promote", "orders", "iad", "--expect", "ord", "--wait"]).await?;
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("NotStarted:UnexpectedActiveSite"), "{said}");
-    stack.down().await?;
     Ok(())
 }
 
 /// Ctrl-C leaves a waiting run alone and says so; `cancel` ends it, and so does the removal of an annotation that still stands. Without a
 /// kubeconfig the plugin names both ways to give one.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_waiting_run_is_left_alone_or_withdrawn() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("withdrawn")).await?;
+async fn left_alone_or_withdrawn(stack: &Stack) -> TestResult {
     let withdrawn = Some((Outcome::NotStarted, Some(Reason::Canceled)));
     // No claim is granted without it.
     stack.stop(Program::Fencer).await?;
     let asked = stack.about_to_ask().await?;
     let mut command = stack.kubectl_command()?;
-    command.args(["bloodraven", "promote", "orders", "pdx", "--wait"]);
+    command.args(["bloodraven", "promote", "orders", "iad", "--wait"]);
     let mut waiting = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let mut lines = BufReader::new(waiting.stdout.take().ok_or("no output")?).lines();
     while !tokio::time::timeout(RUN, lines.next_line())
@@ -96,19 +100,19 @@ async fn a_waiting_run_is_left_alone_or_withdrawn() -> TestResult {
     let output = waiting.wait_with_output().await?;
     assert_eq!(output.status.code(), Some(6), "{output:?}");
     assert!(String::from_utf8(output.stderr)?.contains("goes on: kubectl bloodraven status orders"));
-    let (code, said) = plugin(&stack, &["cancel", "orders"]).await?;
+    let (code, said) = plugin(stack, &["cancel", "orders"]).await?;
     assert_eq!(code, Some(0), "{said}");
-    assert_eq!(end(&end_of(&stack, &asked, RUN).await?), withdrawn);
-    request_is_removed(&stack).await?;
+    assert_eq!(end(&end_of(stack, &asked, RUN).await?), withdrawn);
+    request_is_removed(stack).await?;
 
     let (code, said) = plugin(
-        &stack,
+        stack,
         &["claim", "orders", "--kind", "update", "--owner", "test", "--ttl", "10m"],
     )
     .await?;
     assert_eq!(code, Some(0), "{said}");
-    let asked = stack.annotate("pdx").await?;
-    in_phase(&stack, &asked, Phase::Admitting).await?;
+    let asked = stack.annotate("iad").await?;
+    in_phase(stack, &asked, Phase::Admitting).await?;
     stack
         .kubectl([
             "annotate",
@@ -117,7 +121,7 @@ async fn a_waiting_run_is_left_alone_or_withdrawn() -> TestResult {
             &format!("{PLANNED_FAILOVER}-"),
         ])
         .await?;
-    assert_eq!(end(&end_of(&stack, &asked, RUN).await?), withdrawn);
+    assert_eq!(end(&end_of(stack, &asked, RUN).await?), withdrawn);
 
     let mut command = stack.kubectl_command()?;
     command
@@ -126,6 +130,5 @@ async fn a_waiting_run_is_left_alone_or_withdrawn() -> TestResult {
     let said = String::from_utf8(command.args(["bloodraven", "status"]).output().await?.stderr)?;
     assert!(said.contains("--kubeconfig or KUBECONFIG"), "{said}");
     stack.start(Program::Fencer).await?;
-    stack.down().await?;
     Ok(())
 }
