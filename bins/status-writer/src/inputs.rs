@@ -29,7 +29,7 @@ pub(crate) async fn spawn(context: &Context<BusOnlyConfig>, clients: &Clients) -
     let ready = context.health.check("groups");
     let heartbeat = context.health.heartbeat("facts", HEARTBEAT);
     let cancel = context.cancel.clone();
-    let mut events = Box::pin(watch_groups(clients.client.clone(), clients.namespace.as_deref()));
+    let mut events = watch_groups(clients.client.clone(), clients.namespace.as_deref());
     let mut groups = Groups {
         context: GroupTask::of(context, clients),
         router: Router::default(),

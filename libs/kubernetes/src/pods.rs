@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use bloodraven_types::{Group, GroupKey, SiteName, SiteSpec};
 use futures::future::join_all;
-use k8s_openapi::api::core::v1::Pod;
-use kube::api::{ListParams, Patch, PatchParams};
+use k8s_openapi::api::core::v1;
+use kube::api::{ListParams, PartialObjectMeta, Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
@@ -22,6 +22,9 @@ const NAME: &str = "app.kubernetes.io/name";
 const INSTANCE: &str = "app.kubernetes.io/instance";
 /// How long one request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A pod's metadata. The API server leaves the rest out, so none of it is read while clients wait for a label.
+pub(crate) type Pod = PartialObjectMeta<v1::Pod>;
 
 /// Labels and their values; one without a value is taken off.
 pub(crate) type Labels = BTreeMap<&'static str, Option<&'static str>>;

@@ -6,7 +6,6 @@ use bloodraven_crd::{API_GROUP, API_VERSION, KIND};
 use bloodraven_ports::{DnsKeys, PodLabels, PodRole, Publication, PublicationError, StillStands, client_address};
 use bloodraven_types::group::DnsUpdateSpec;
 use bloodraven_types::{Group, SiteName};
-use k8s_openapi::api::core::v1::Pod;
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams, PostParams};
 use kube::core::GroupVersionKind;
 use kube::{Api, Client, ResourceExt};
@@ -15,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::CONTROLLER;
 use crate::failure::Failure;
-use crate::pods::{self, KnownPods, Labels, Pods, bounded};
+use crate::pods::{self, KnownPods, Labels, Pod, Pods, bounded};
 use crate::secrets::read_secret;
 
 /// The label that Services select by.

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bloodraven_crd::StoredGroup;
 use bloodraven_types::{Group, GroupKey, ObjectUid};
-use futures::{Stream, StreamExt, stream};
+use futures::stream::BoxStream;
+use futures::{StreamExt, stream};
 use kube::runtime::WatchStreamExt;
 use kube::runtime::utils::Backoff;
 use kube::runtime::watcher::{self, watcher};
@@ -41,7 +42,7 @@ pub enum GroupEvent {
 
 /// Watches the groups of a namespace, or of all. The stream never ends: it lists again after every failure, 410 Gone
 /// included, and then tells of groups that vanished in between too.
-pub fn watch_groups(client: Client, namespace: Option<&str>) -> impl Stream<Item = GroupEvent> + Send + use<> {
+pub fn watch_groups(client: Client, namespace: Option<&str>) -> BoxStream<'static, GroupEvent> {
     let api: Api<StoredGroup> = match namespace {
         Some(namespace) => Api::namespaced(client, namespace),
         None => Api::all(client),
@@ -60,6 +61,7 @@ pub fn watch_groups(client: Client, namespace: Option<&str>) -> impl Stream<Item
             std::future::ready(Some(stream::iter(events)))
         })
         .flatten()
+        .boxed()
 }
 
 /// Always the same pause: listing is cheap, and a request must not wait longer than the outage that delayed it.

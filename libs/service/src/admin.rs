@@ -17,6 +17,7 @@ use axum::http::header::{CONTENT_TYPE, DATE};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use futures::future::BoxFuture;
 use jiff::fmt::rfc2822::DateTimePrinter;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
@@ -48,41 +49,43 @@ impl Admin {
     /// # Errors
     ///
     /// When the address cannot be bound.
-    pub(crate) async fn serve(
+    pub(crate) fn serve(
         address: SocketAddr,
         health: Health,
         metrics: MetricsHandle,
         configuration: String,
         stop: CancellationToken,
-    ) -> std::io::Result<Self> {
-        let listener = listen(address).await?;
-        let address = listener.local_addr()?;
-        let mounted = Arc::new(RwLock::new(Router::new()));
-        let endpoints = Endpoints {
-            health,
-            metrics,
-            configuration: configuration.into(),
-            mounted: Arc::clone(&mounted),
-        };
-        let router = Router::new()
-            .route("/livez", get(livez))
-            .route("/readyz", get(readyz))
-            .route("/metrics", get(render_metrics))
-            .route("/configz", get(configz))
-            .fallback(fallback)
-            .with_state(endpoints);
-        // Outside of the tracked tasks: probes and metrics are answered to the end of the drain, and it never keeps one waiting.
-        tokio::spawn(async move {
-            tokio::select! {
-                result = axum::serve(listener, router).into_future() => {
-                    if let Err(error) = result {
-                        tracing::error!(%error, "admin endpoints ended");
+    ) -> BoxFuture<'static, std::io::Result<Self>> {
+        Box::pin(async move {
+            let listener = listen(address).await?;
+            let address = listener.local_addr()?;
+            let mounted = Arc::new(RwLock::new(Router::new()));
+            let endpoints = Endpoints {
+                health,
+                metrics,
+                configuration: configuration.into(),
+                mounted: Arc::clone(&mounted),
+            };
+            let router = Router::new()
+                .route("/livez", get(livez))
+                .route("/readyz", get(readyz))
+                .route("/metrics", get(render_metrics))
+                .route("/configz", get(configz))
+                .fallback(fallback)
+                .with_state(endpoints);
+            // Outside of the tracked tasks: probes and metrics are answered to the end of the drain, and it never keeps one waiting.
+            tokio::spawn(async move {
+                tokio::select! {
+                    result = axum::serve(listener, router).into_future() => {
+                        if let Err(error) = result {
+                            tracing::error!(%error, "admin endpoints ended");
+                        }
                     }
+                    () = stop.cancelled() => {}
                 }
-                () = stop.cancelled() => {}
-            }
-        });
-        Ok(Self { address, mounted })
+            });
+            Ok(Self { address, mounted })
+        })
     }
 
     /// The address that is listened on; the port is the real one also when 0 was asked for.

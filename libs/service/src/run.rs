@@ -53,6 +53,23 @@ pub struct Context<C> {
     pub ids: IdSource,
 }
 
+impl<C> Context<C> {
+    /// The same surroundings with another configuration, such as the part that all programs share.
+    pub fn with_config<D>(&self, config: Arc<D>) -> Context<D> {
+        Context {
+            config,
+            binary: self.binary,
+            cancel: self.cancel.clone(),
+            tasks: self.tasks.clone(),
+            health: self.health.clone(),
+            admin: self.admin.clone(),
+            messages: self.messages.clone(),
+            clock: self.clock,
+            ids: self.ids,
+        }
+    }
+}
+
 /// A program to run.
 #[derive(Clone, Debug)]
 pub struct Service {

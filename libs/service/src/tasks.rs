@@ -7,6 +7,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -120,7 +121,7 @@ impl Tasks {
         F: Future + Send + 'static,
         F::Output: TaskOutput,
     {
-        self.start(name.into(), future, false);
+        self.start(name.into(), future.map(TaskOutput::into_result).boxed(), false);
     }
 
     /// Runs a loop that must go on until the stop: ending before it, even well, stops the process, because one that has
@@ -130,7 +131,7 @@ impl Tasks {
         F: Future + Send + 'static,
         F::Output: TaskOutput,
     {
-        self.start(name.into(), future, true);
+        self.start(name.into(), future.map(TaskOutput::into_result).boxed(), true);
     }
 
     /// The names of the tasks that have not ended, oldest first.
@@ -144,11 +145,8 @@ impl Tasks {
         self.shared.tracker.wait().await;
     }
 
-    fn start<F>(&self, name: Arc<str>, future: F, must_last: bool)
-    where
-        F: Future + Send + 'static,
-        F::Output: TaskOutput,
-    {
+    /// Takes a boxed future, so that the runtime's code for a task is compiled once and not for each kind of task.
+    fn start(&self, name: Arc<str>, future: BoxFuture<'static, Result<(), BoxError>>, must_last: bool) {
         let entry = Entry::new(Arc::clone(&self.shared), Arc::clone(&name));
         let span = tracing::info_span!("task", task = %name);
         let shared = Arc::clone(&self.shared);
@@ -157,7 +155,7 @@ impl Tasks {
                 .abandon
                 .run_until_cancelled(AssertUnwindSafe(future).catch_unwind())
                 .await;
-            let kind = match outcome.map(|outcome| outcome.map(TaskOutput::into_result)) {
+            let kind = match outcome {
                 Some(Ok(Ok(()))) if must_last && !shared.cancel.is_cancelled() => Some(FailureKind::EndedEarly),
                 Some(Ok(Ok(()))) | None => None,
                 Some(Ok(Err(error))) => Some(FailureKind::Error(error)),

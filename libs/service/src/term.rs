@@ -32,15 +32,10 @@ impl<C> Context<C> {
             health: health.clone(),
         };
         let context = Self {
-            config: self.config.clone(),
-            binary: self.binary,
             cancel,
             tasks,
             health,
-            admin: self.admin.clone(),
-            messages: self.messages.clone(),
-            clock: self.clock,
-            ids: self.ids,
+            ..self.with_config(self.config.clone())
         };
         (context, term)
     }

@@ -10,7 +10,7 @@ use bloodraven_controllers::topology_manager::group::GroupContext;
 use bloodraven_kubernetes::{Client, ConnectOptions, KubernetesStore, StoreOptions};
 use bloodraven_mysql::{ClientTls, MysqlDatabase, MysqlOptions, ReplicationTls};
 use bloodraven_ports::{AllowedHosts, Clock, Leadership};
-use bloodraven_service::config::{Config, MysqlConfig};
+use bloodraven_service::config::{CommonConfig, MysqlConfig};
 use bloodraven_service::{BoxError, Context, SystemClock};
 use bloodraven_sidecars::SidecarClient;
 
@@ -18,6 +18,9 @@ use crate::readiness;
 
 /// How long the last messages of a process may take to reach the stream.
 const LAST_WORDS: Duration = Duration::from_secs(3);
+
+/// A program's context with the configuration that all programs share. Code that takes it is compiled once.
+pub(crate) type SharedContext = Context<CommonConfig>;
 
 /// What the procedures of a program with database sessions work with.
 pub type DatabaseContext = StepContext<MysqlDatabase, KubernetesStore, SystemClock>;
@@ -70,11 +73,8 @@ impl LeaderDeadline {
 
 impl Clients {
     /// Connects to the bus and the API server, and keeps the readiness check `bus` true to the connection.
-    ///
-    /// # Errors
-    /// When the configuration makes no client.
-    pub async fn connect<C: Config>(context: &Context<C>) -> Result<Self, BoxError> {
-        let common = context.config.common();
+    pub(crate) async fn connect(context: &SharedContext) -> Result<Self, BoxError> {
+        let common = &context.config;
         let credentials = common.bus.user.as_ref().map(|user| Credentials {
             user: user.clone(),
             password: common.bus.login_password(),
@@ -137,8 +137,8 @@ impl Clients {
 }
 
 /// Begins what goes on beside the program's work: the readiness of the bus, and answers about the API server's version and this program's rights.
-fn in_the_background<C: Config>(
-    context: &Context<C>,
+fn in_the_background(
+    context: &SharedContext,
     (connection, bus): (&Connection, &NatsBus<SystemClock>),
     (client, store): (&Client, &KubernetesStore),
 ) {

@@ -23,7 +23,7 @@ pub fn group_news<C: Config>(
 ) -> impl Stream<Item = GroupNews> + Send + use<C> {
     let ready = context.health.check("groups");
     let heartbeat = context.health.heartbeat(heartbeat, HEARTBEAT);
-    let events = Box::pin(watch_groups(clients.client.clone(), clients.namespace.as_deref()));
+    let events = watch_groups(clients.client.clone(), clients.namespace.as_deref());
     let watch = (events, context.cancel.clone(), ready, heartbeat);
     unfold(watch, |(mut events, cancel, ready, heartbeat)| async move {
         let news = loop {

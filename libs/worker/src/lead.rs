@@ -11,6 +11,7 @@
 //! dropped at once, and what they were about to send is not sent: [`Leadership`](bloodraven_ports::Leadership).
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_controllers::common::leading::{self, Terms};
@@ -20,8 +21,9 @@ use bloodraven_ports::LeaderError;
 use bloodraven_service::config::{CommonConfig, Config};
 use bloodraven_service::{BoxError, Context, Heartbeat, ReadinessCheck, Term};
 use bloodraven_types::{LeaseDuration, ReplicaIdentity};
+use futures::future::{BoxFuture, FutureExt as _};
 
-use crate::clients::{Clients, LeaderDeadline};
+use crate::clients::{Clients, SharedContext};
 
 /// 1 for the replica that acts.
 const LEADER: &str = "bloodraven_leader";
@@ -29,6 +31,9 @@ const LEADER: &str = "bloodraven_leader";
 const HEARTBEAT: Duration = Duration::from_secs(60);
 /// What tells one run of the machine from the next.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
+/// Begins what a program does while it leads.
+type Act = Box<dyn Fn(SharedContext, Clients) -> BoxFuture<'static, Result<(), BoxError>> + Send>;
 
 /// Connects, and lets `act` do what this program does whenever this replica leads. `act` begins that and returns; it is called anew for
 /// each term.
@@ -41,13 +46,26 @@ where
     F: Fn(Context<C>, Clients) -> Fut + Send + 'static,
     Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
 {
+    let config = Arc::clone(&context.config);
+    let common = context.with_config(Arc::new(config.common().clone()));
+    let act = move |term: SharedContext, clients| act(term.with_config(Arc::clone(&config)), clients).boxed();
+    start(common, Box::new(act)).await
+}
+
+/// [`compete`] as a boxed future: the body of an `async fn` would be compiled in each program that awaits it.
+fn start(context: SharedContext, act: Act) -> BoxFuture<'static, Result<(), BoxError>> {
+    compete(context, act).boxed()
+}
+
+/// The part of [`lead`] that is the same in every program.
+async fn compete(context: SharedContext, act: Act) -> Result<(), BoxError> {
     metrics::describe_gauge!(
         LEADER,
         "1 on the replica of a binary that acts, 0 on those that stand by."
     );
     let ready = context.health.check("leadership");
     let clients = Clients::connect(&context).await?;
-    let common = context.config.common();
+    let common = &context.config;
     let duration = LeaseDuration::from_duration(common.leader.lease_duration);
     let store = KubernetesLeaders::new(
         clients.own_client.clone(),
@@ -61,19 +79,12 @@ where
     metrics::gauge!(LEADER, "binary" => binary).set(0.0);
     let terms = ProcessTerms {
         lease: store.full_name(),
-        deadline: clients.deadline.clone(),
         term: None,
-        ready: ready.clone(),
+        ready,
         heartbeat: context.health.heartbeat("leadership", HEARTBEAT),
         process: context,
-        act: move |term: Context<C>| {
-            let (ready, acts) = (ready.clone(), act(term.clone(), clients.clone()));
-            term.tasks.spawn("main", async move {
-                acts.await?;
-                ready.ready();
-                Ok::<(), BoxError>(())
-            });
-        },
+        clients,
+        act,
     };
     tasks.spawn_loop("leadership", async move {
         let changes = store.changes();
@@ -84,24 +95,23 @@ where
 }
 
 /// The terms of this process.
-struct ProcessTerms<C, F> {
-    process: Context<C>,
-    /// Begins what the program does while it leads.
-    act: F,
+struct ProcessTerms {
+    process: SharedContext,
+    clients: Clients,
+    act: Act,
     lease: String,
-    deadline: LeaderDeadline,
     term: Option<Term>,
     ready: ReadinessCheck,
     heartbeat: Heartbeat,
 }
 
-impl<C: Config, F: Fn(Context<C>) + Send> Terms for ProcessTerms<C, F> {
+impl Terms for ProcessTerms {
     fn beat(&mut self) {
         self.heartbeat.beat();
     }
 
     fn lasts(&mut self, until: Duration) {
-        self.deadline.lasts(until);
+        self.clients.deadline.lasts(until);
     }
 
     fn begin(&mut self) {
@@ -109,7 +119,12 @@ impl<C: Config, F: Fn(Context<C>) + Send> Terms for ProcessTerms<C, F> {
         tracing::info!(binary, lease = self.lease, "this replica leads");
         metrics::gauge!(LEADER, "binary" => binary).set(1.0);
         let (context, term) = self.process.term();
-        (self.act)(context);
+        let (ready, acts) = (self.ready.clone(), (self.act)(context.clone(), self.clients.clone()));
+        context.tasks.spawn("main", async move {
+            acts.await?;
+            ready.ready();
+            Ok::<(), BoxError>(())
+        });
         self.term = Some(term);
     }
 
@@ -144,9 +159,9 @@ impl<C: Config, F: Fn(Context<C>) + Send> Terms for ProcessTerms<C, F> {
 }
 
 /// This process among the replicas of its program.
-fn candidate<C: Config>(context: &Context<C>, duration: LeaseDuration) -> Candidate {
+fn candidate(context: &SharedContext, duration: LeaseDuration) -> Candidate {
     let own = ReplicaIdentity {
-        instance: context.config.common().instance.clone(),
+        instance: context.config.instance.clone(),
         process: context.ids.fresh().to_string(),
         boot: std::fs::read_to_string(BOOT_ID).ok().map(|id| id.trim().to_owned()),
     };

@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 use bloodraven_xtask::Workspace;
 
 /// Crates that are never deployed: what they print is for developers.
-const DEVELOPMENT: [&str; 8] = [
+const DEVELOPMENT: &[&str] = &[
     "libs/sim",
     "libs/install",
     "libs/lab",
@@ -18,6 +18,7 @@ const DEVELOPMENT: [&str; 8] = [
     "libs/fuzz",
     "bins/xtask",
     "bins/devtools",
+    "bins/compose",
     "bins/generator",
 ];
 /// What the names of our metrics begin with.

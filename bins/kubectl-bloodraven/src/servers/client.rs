@@ -50,7 +50,7 @@ impl Client {
             if error.kind() == std::io::ErrorKind::NotFound {
                 anyhow!(
                     "{PROGRAM} is not installed, the part of this plugin that talks to MySQL; install it from where the plugin came from \
-                     (cargo install --git URL {PROGRAM}), into a folder on PATH"
+                     (cargo install --profile plugin --git URL {PROGRAM}), into a folder on PATH"
                 )
             } else {
                 anyhow!(error).context(format!("starting {PROGRAM}"))

@@ -101,6 +101,7 @@ pub(crate) const CRATES: &[(&str, Layer)] = &[
     ("bloodraven-stack", Layer::Development),
     ("bloodraven-xtask", Layer::Development),
     ("bloodraven-devtools", Layer::Development),
+    ("bloodraven-compose", Layer::Development),
     ("bloodraven-generator", Layer::Development),
 ];
 

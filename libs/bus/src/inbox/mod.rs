@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_messages::latest::{Message, MessageId, SubjectFilter};
+use futures::future::BoxFuture;
 use futures::stream::SelectAll;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -73,38 +74,40 @@ impl Inbox {
     ///
     /// # Errors
     /// When the client takes no subscription, which is only so once it is closed.
-    pub async fn open(connection: &Connection, options: InboxOptions) -> Result<Self> {
-        let client = &connection.client;
-        let mut subjects = SelectAll::new();
-        let mut wanted: Vec<_> = options.filters.iter().map(SubjectFilter::subject).collect();
-        if options.record_feed && !options.filters.contains(&SubjectFilter::RECORDS) {
-            wanted.push(SubjectFilter::RECORDS.subject());
-        }
-        for subject in wanted {
-            let subscribed = client.subscribe(subject.clone()).await;
-            subjects.push(subscribed.map_err(|error| Error::Subscribe {
-                subject,
-                source: Box::new(error),
-            })?);
-        }
-        let (deliver, deliveries) = mpsc::channel(MOST_IN_FLIGHT * 2);
-        let records = RecordFeed::default();
-        let stop = CancellationToken::new();
-        let task = InboxTask::new(
-            connection.clone(),
-            options,
-            subjects,
-            deliver,
-            records.clone(),
-            stop.clone(),
-        )
-        .await?;
-        let task = Some(tokio::spawn(task.run()));
-        Ok(Self {
-            deliveries,
-            records,
-            stop,
-            task,
+    pub fn open(connection: &Connection, options: InboxOptions) -> BoxFuture<'_, Result<Self>> {
+        Box::pin(async move {
+            let client = &connection.client;
+            let mut subjects = SelectAll::new();
+            let mut wanted: Vec<_> = options.filters.iter().map(SubjectFilter::subject).collect();
+            if options.record_feed && !options.filters.contains(&SubjectFilter::RECORDS) {
+                wanted.push(SubjectFilter::RECORDS.subject());
+            }
+            for subject in wanted {
+                let subscribed = client.subscribe(subject.clone()).await;
+                subjects.push(subscribed.map_err(|error| Error::Subscribe {
+                    subject,
+                    source: Box::new(error),
+                })?);
+            }
+            let (deliver, deliveries) = mpsc::channel(MOST_IN_FLIGHT * 2);
+            let records = RecordFeed::default();
+            let stop = CancellationToken::new();
+            let task = InboxTask::new(
+                connection.clone(),
+                options,
+                subjects,
+                deliver,
+                records.clone(),
+                stop.clone(),
+            )
+            .await?;
+            let task = Some(tokio::spawn(task.run()));
+            Ok(Self {
+                deliveries,
+                records,
+                stop,
+                task,
+            })
         })
     }
 

@@ -55,7 +55,7 @@ async fn is_gone(cluster: &Cluster, version: &str) -> bool {
 async fn kubectl_is_seen() {
     let cluster = Cluster::up("watch").await;
     let client = cluster.client("bloodraven-admission").await;
-    let mut events: Events = Box::pin(watch_groups(client, Some("default")));
+    let mut events: Events = watch_groups(client, Some("default"));
     cluster.create_example();
     let group = next(&mut events, applied).await;
     cluster.annotate(&format!("{}=pdx:maxLagWait=30s", annotation::PLANNED_FAILOVER));
@@ -111,7 +111,7 @@ async fn a_gap_in_the_history_is_listed_again() {
     let second = EXAMPLE.replace("name: orders", "name: users");
     cluster.kubectl(&["create"], Some(&second)).unwrap();
     let client = cluster.client("bloodraven-admission").await;
-    let mut events: Events = Box::pin(watch_groups(client, None));
+    let mut events: Events = watch_groups(client, None);
     let listed = next(&mut events, applied).await;
     next(&mut events, applied).await;
 

@@ -108,7 +108,7 @@ impl MysqlSession {
             identity: identity.clone(),
         };
         let (requests, receiver) = mpsc::channel(1);
-        let task = tokio::spawn(worker.serve(receiver));
+        let task = worker.spawn(receiver);
         Ok(Self {
             connector,
             identity,

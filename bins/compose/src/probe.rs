@@ -114,7 +114,7 @@ mod tests {
     /// In the loader's place the program understands every health check of the compose file, and its own arguments stay as they are.
     #[test]
     fn health_checks_are_understood_without_a_loader() {
-        let compose = include_str!("../../../../compose/compose.yaml");
+        let compose = include_str!("../../../compose/compose.yaml");
         let checks = compose.lines().filter_map(|line| {
             let words = line.trim().strip_prefix("test: [CMD, ")?.strip_suffix(']')?;
             words.starts_with("/probe/").then_some(words)
