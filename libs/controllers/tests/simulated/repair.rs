@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use bloodraven_controllers::topology_manager::repair::{Blocked, Fenced, fence_foreign, fence_second_writer, reassert};
+use bloodraven_controllers::topology_manager::repair::{
+    Blocked, SessionsEnded, fence_foreign, fence_second_writer, reassert,
+};
 use bloodraven_failover::Input;
 use bloodraven_failover::claim::{Claim, holder};
 use bloodraven_failover::claimant::{ClaimRefusal, lapse, take};
@@ -257,7 +259,7 @@ fn a_writable_reader_is_fenced() {
             server.applications = (1_001..=1_003).map(|id| application(id, true)).collect();
         });
         let done = foreign(&world, site).unwrap();
-        assert_eq!(done, Fenced { ended: 3 });
+        assert_eq!(done, SessionsEnded { ended: 3 });
         let changes = world.journal().role_changes(site);
         assert_eq!(changes, [Kind::SetSuperReadOnly], "{site}");
         let fenced = world.state().server(site).unwrap().clone();
@@ -294,7 +296,7 @@ fn a_promotable_site_is_no_writable_reader() {
 /// write lease or as the second writer of a pair. spec: PF-TOP-02, PF-TOP-06; report: B73
 #[test]
 fn the_primary_is_not_fenced_under_another_name() {
-    let one_server = |refused: Result<Fenced, Blocked>| {
+    let one_server = |refused: Result<SessionsEnded, Blocked>| {
         let refused = refused.unwrap_err().to_string();
         assert!(refused.contains("are one server"), "{refused}");
     };
@@ -331,7 +333,7 @@ fn the_primary_is_not_fenced_under_another_name() {
     assert!(world.journal().role_changes(SOURCE).is_empty());
 }
 
-fn foreign(world: &World, site: &str) -> Result<Fenced, Blocked> {
+fn foreign(world: &World, site: &str) -> Result<SessionsEnded, Blocked> {
     let (ctx, key, site) = (world.step_context(), world.key(), SiteName::new(site));
     world.run(fence_foreign(&ctx, &key, &site)).unwrap()
 }
@@ -348,12 +350,12 @@ fn split() -> World {
     world
 }
 
-fn resolve(world: &World) -> Result<Fenced, Blocked> {
+fn resolve(world: &World) -> Result<SessionsEnded, Blocked> {
     resolve_as(world, OWNER, u64::MAX).unwrap()
 }
 
 /// A fence of the second writer by a process that ends at its await of that number, when it gets that far.
-fn resolve_as(world: &World, owner: &str, awaits: u64) -> Option<Result<Fenced, Blocked>> {
+fn resolve_as(world: &World, owner: &str, awaits: u64) -> Option<Result<SessionsEnded, Blocked>> {
     let (ctx, key, site) = (world.step_context(), world.key(), SiteName::new(SOURCE));
     let resolution = Resolution {
         keep: SiteName::new(TARGET),
@@ -368,7 +370,7 @@ fn resolve_as(world: &World, owner: &str, awaits: u64) -> Option<Result<Fenced, 
 #[test]
 fn the_second_writer_is_fenced() {
     let world = split();
-    assert_eq!(resolve(&world).unwrap(), Fenced { ended: 2 });
+    assert_eq!(resolve(&world).unwrap(), SessionsEnded { ended: 2 });
     assert_eq!(world.journal().role_changes(SOURCE), [Kind::SetSuperReadOnly]);
     assert!(world.journal().role_changes(TARGET).is_empty());
     assert_eq!(holder(&world.group()), Claim::Free);
