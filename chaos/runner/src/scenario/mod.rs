@@ -10,6 +10,7 @@ pub mod object;
 mod tests;
 mod words;
 
+use std::ffi::OsStr;
 use std::fmt;
 use std::path::Path;
 use std::time::Duration;
@@ -120,7 +121,8 @@ impl Scenario {
             .iter()
             .map(std::fs::DirEntry::path)
             .collect();
-        files.retain(|file| file.extension().is_some_and(|extension| extension == "yaml"));
+        let is_yaml = |ending: &OsStr| ending.eq_ignore_ascii_case("yaml") || ending.eq_ignore_ascii_case("yml");
+        files.retain(|file| file.extension().is_some_and(is_yaml));
         files.sort();
         let mut scenarios = Vec::new();
         for file in &files {
@@ -398,12 +400,18 @@ fn annotation<'a>(object: &'a Object, key: &str) -> Option<&'a str> {
 fn check_annotations(objects: &[Object]) -> anyhow::Result<()> {
     for (index, object) in objects.iter().enumerate() {
         let name = &object.metadata.name;
-        for key in object
-            .metadata
-            .annotations
-            .keys()
-            .filter_map(|key| key.strip_prefix(PREFIX))
-        {
+        let mut earlier = objects.iter().take(index);
+        if earlier.any(|other| other.metadata.name == *name) {
+            bail!("{name}: two objects have this name; give each its own");
+        }
+        for whole in object.metadata.annotations.keys() {
+            let Some(key) = whole.strip_prefix(PREFIX) else {
+                let key = whole.rsplit('/').next().unwrap_or_default();
+                if OF_OBJECTS.contains(&key) || OF_FILES.contains(&key) {
+                    bail!("{name}: {whole} is unknown; {PREFIX}{key} is meant");
+                }
+                continue;
+            };
             let known = OF_OBJECTS.contains(&key) || index == 0 && OF_FILES.contains(&key);
             if !known && OF_FILES.contains(&key) {
                 bail!("{name}: {PREFIX}{key} holds for the whole file and stands on its first object");

@@ -355,6 +355,10 @@ impl Object {
         let wrong = "it is no list of Chaos Mesh objects";
         let manifests: Vec<Value> = serde_saphyr::from_multiple(text).context(wrong)?;
         let read = |manifest: Value| -> anyhow::Result<Self> {
+            let annotations = manifest.pointer("/metadata/annotations").and_then(Value::as_object);
+            if let Some((key, value)) = annotations.into_iter().flatten().find(|(_, value)| !value.is_string()) {
+                bail!("{key}: Kubernetes takes only text as an annotation; write \"{value}\", with the quotes");
+            }
             let object: Self = serde_json::from_value(manifest.clone()).context(wrong)?;
             Ok(Self { manifest, ..object })
         };

@@ -91,6 +91,14 @@ fn mistakes_are_named() {
     let refused = |text: &str| format!("{:#}", Scenario::read("cuts", text).unwrap_err());
     for (from, to, named) in [
         ("/gone:", "/lost:", "lost is unknown"),
+        (
+            "shipstream.io/subsets",
+            "shipstram.io/subsets",
+            "shipstram.io/subsets is unknown",
+        ),
+        ("gone: \"0\"", "gone: 0", "gone: Kubernetes takes only text"),
+        ("name: two", "name: one", "two objects"),
+        ("backup-lock", "backup-lock, backup-lock", "twice"),
         ("backup-lock", "backups", "backups"),
         ("harmless: one", "harmless: one; three", "three"),
         ("subsets: \"true\"", "subsets: \"false\"", "harmless"),
@@ -107,6 +115,19 @@ fn mistakes_are_named() {
         let said = refused(&CUTS.replacen(from, to, 1));
         assert!(said.contains(named), "{from} ─► {to}: {said}");
     }
+}
+
+/// Files are read in both spellings of their ending, and other files are not.
+#[test]
+fn both_endings_are_read() {
+    let folder = tempfile::tempdir().unwrap();
+    for name in ["a.yaml", "b.yml", "c.YAML", "d.md"] {
+        std::fs::write(folder.path().join(name), CUTS).unwrap();
+    }
+    let mut scenarios = Scenario::read_folder(folder.path()).unwrap();
+    scenarios.retain(|scenario| scenario.name.len() == 1);
+    let names: Vec<String> = scenarios.into_iter().map(|scenario| scenario.name).collect();
+    assert_eq!(names, ["a", "b", "c"]);
 }
 
 /// Every scenario of the catalogue can be read, has a name of its own, and there are at least sixty.

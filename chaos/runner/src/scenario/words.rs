@@ -109,8 +109,14 @@ impl Shape {
 
 /// Reads words with commas between them.
 pub(super) fn list<T: FromStr<Err = anyhow::Error>>(text: Option<&str>) -> anyhow::Result<Vec<T>> {
-    text.into_iter()
-        .flat_map(|text| text.split(','))
-        .map(|word| word.trim().parse())
-        .collect()
+    let mut seen = std::collections::BTreeSet::new();
+    let words = text.into_iter().flat_map(|text| text.split(',')).map(str::trim);
+    let read = |word: &str| {
+        anyhow::ensure!(
+            seen.insert(word.to_owned()),
+            "{word} stands twice in a list; remove one"
+        );
+        word.parse()
+    };
+    words.map(read).collect()
 }

@@ -38,7 +38,7 @@ fn candidates(script: &Script) -> Vec<Script> {
 }
 
 impl Script {
-    /// The same script in fair faults: no message is lost, doubled or late, and no write is at risk but those named.
+    /// The same script on a bus without faults: no message is lost, doubled or late, and no write is at risk but those named.
     #[must_use]
     pub fn calm(&self) -> Self {
         Self {

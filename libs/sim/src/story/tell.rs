@@ -1,4 +1,4 @@
-//! Playback a script: the world is built, all processes act, things go wrong, everything is healed, and the world is judged.
+//! Plays a script: the world is built, all processes act, things go wrong, everything is healed, and the world is judged.
 
 use std::fmt::Write as _;
 use std::time::Duration;
