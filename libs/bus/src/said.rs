@@ -13,10 +13,10 @@ use tokio::time::Instant;
 
 /// For how long a message stands for those after it: less than the stream's window for duplicates, in which the first one has to be.
 const STANDS: Duration = Duration::from_secs(120);
-/// How many tellings are remembered before the old ones are looked for.
+/// How many messages are remembered before the old ones are looked for.
 const MANY: usize = 256;
 
-/// the latest sending of each name about each state of a run.
+/// The latest message of each name about each state of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Said(Mutex<HashMap<(RunId, Revision, &'static str), Sent>>);
 

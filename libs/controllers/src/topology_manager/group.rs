@@ -137,7 +137,7 @@ struct Topology<D: Database, S: GroupStore, C: Clock, B> {
     _reset: GaugeReset,
     group: watch::Receiver<Arc<Group>>,
     /// What all sites say of the primary, for the task that sets it right.
-    latest_probes: watch::Sender<PrimarySight>,
+    primary_sight: watch::Sender<PrimarySight>,
     detectors: BTreeMap<SiteName, SiteDetector>,
     converged: BTreeMap<SiteName, Converged>,
     /// What keeps sites from doing their part of `spec.durability`.
@@ -158,7 +158,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
     fn new<K>(
         context: GroupContext<D, S, C, B, K>,
         (group, first): (watch::Receiver<Arc<Group>>, &Group),
-        (latest_probes, updates): (watch::Sender<PrimarySight>, watch::Sender<Option<SitesUpdate>>),
+        (primary_sight, updates): (watch::Sender<PrimarySight>, watch::Sender<Option<SitesUpdate>>),
     ) -> Self {
         let ctx = context.ctx;
         let losses = LossDetector::new((ctx.clone(), context.bus), context.latest_probes, context.ids, first);
@@ -180,7 +180,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             report,
             _reset: reset,
             group,
-            latest_probes,
+            primary_sight,
             detectors,
             converged: BTreeMap::new(),
             semi_sync: BTreeMap::new(),
@@ -220,7 +220,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             self.take_in(piece);
             let group = self.group.borrow().clone();
             let sight = self.losses.look(&group, &self.detectors).await;
-            self.latest_probes.send_if_modified(|known| {
+            self.primary_sight.send_if_modified(|known| {
                 let other = *known != sight;
                 *known = sight;
                 other

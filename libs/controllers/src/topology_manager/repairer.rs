@@ -48,7 +48,7 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
     pub(crate) async fn run(
         self,
         group: watch::Receiver<Arc<Group>>,
-        mut latest_probes: watch::Receiver<PrimarySight>,
+        mut primary_sight: watch::Receiver<PrimarySight>,
         cancel: CancellationToken,
     ) {
         let mut memory = Memory::default();
@@ -56,7 +56,7 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
             let news = async {
                 tokio::select! {
                     biased;
-                    changed = latest_probes.changed() => changed.is_ok(),
+                    changed = primary_sight.changed() => changed.is_ok(),
                     () = self.ctx.clock.sleep(AGAIN) => true,
                 }
             };
@@ -64,7 +64,7 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
                 Some(true) if group.has_changed().is_ok() => {}
                 Some(_) | None => break,
             }
-            let sight = latest_probes.borrow_and_update().clone();
+            let sight = primary_sight.borrow_and_update().clone();
             let known = group.borrow().clone();
             self.pass(&known, sight, &mut memory).await;
         }

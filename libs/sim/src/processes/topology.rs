@@ -84,9 +84,9 @@ fn begin(
 }
 
 /// Notes what the topology manager tells of the primary.
-async fn note(world: World, mut latest_probes: watch::Receiver<PrimarySight>) {
-    while latest_probes.changed().await.is_ok() {
-        let name = match &*latest_probes.borrow_and_update() {
+async fn note(world: World, mut primary_sight: watch::Receiver<PrimarySight>) {
+    while primary_sight.changed().await.is_ok() {
+        let name = match &*primary_sight.borrow_and_update() {
             PrimarySight::Present(site) => format!("Present {site}"),
             PrimarySight::Undecided => "Undecided".to_owned(),
             PrimarySight::Alive { site, .. } => format!("Alive {site}"),
