@@ -13,7 +13,6 @@ use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bloodraven_lab::Account;
-use bloodraven_stack::Program;
 use bloodraven_types::{GroupKey, names};
 use serde_json::json;
 
@@ -29,6 +28,8 @@ const SYSTEM: &str = "bloodraven-system";
 const CACHE_SECRET: &str = "orders-cache";
 /// Who may do everything.
 const ADMIN: &str = "admin";
+/// The sidecars, as the API server knows them.
+const SIDECAR: &str = "bloodraven-sidecar";
 /// Who follows the pods of a Service.
 const SERVICE: &str = "service";
 /// User and group of mysqld in the public MySQL image. A sidecar is the same, so that it may read mysqld's files and end it.
@@ -66,11 +67,16 @@ pub(crate) struct Arguments {
 /// One reader's folder.
 struct Folder(PathBuf);
 
+/// The controllers, as the API server knows them.
+fn controllers() -> [String; 8] {
+    names::CONTROLLERS.map(|name| format!("bloodraven-{name}"))
+}
+
 /// Makes everything.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let mut state = State::open(&arguments.keys)?;
-    let programs = Program::ALL.map(Program::name);
-    let identities = programs.into_iter().chain([Program::Sidecar.name(), ADMIN, SERVICE]);
+    let programs = controllers();
+    let identities = programs.iter().map(String::as_str).chain([SIDECAR, ADMIN, SERVICE]);
     for identity in identities {
         if !state.tokens.contains_key(identity) {
             state
@@ -148,10 +154,10 @@ impl Setup<'_> {
 
     fn controllers(&self) -> anyhow::Result<()> {
         let folder = self.folder("controllers")?;
-        for program in Program::ALL {
+        for program in controllers() {
             folder.write(
                 &format!("{program}.kubeconfig"),
-                &self.kubeconfig(program.name(), API_SERVER)?,
+                &self.kubeconfig(&program, API_SERVER)?,
             )?;
         }
         let credentials = &self.state.credentials;
@@ -168,7 +174,7 @@ impl Setup<'_> {
         let name = names::sidecar_certificate(&GroupKey::new(namespace, group), &site.into());
         folder.write_certified("sidecar", &self.authority.certify(&[&name])?)?;
         folder.write("ca.crt", &self.authority.certificate)?;
-        folder.write("kubeconfig", &self.kubeconfig(Program::Sidecar.name(), API_SERVER)?)?;
+        folder.write("kubeconfig", &self.kubeconfig(SIDECAR, API_SERVER)?)?;
         folder.write("mysql-password", &self.state.credentials.fence.password)?;
         // Its promises survive there.
         let own = folder.0.join("state");

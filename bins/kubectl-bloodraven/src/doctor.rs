@@ -10,7 +10,7 @@ use bloodraven_setup::{
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::words::SiteRole;
 use bloodraven_types::{Group, SiteName};
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::{ApiResource, DynamicObject, ListParams};
 use kube::core::GroupVersionKind;
@@ -22,6 +22,7 @@ use crate::clock;
 use crate::dry_run::{Asked, ask};
 use crate::exit;
 use crate::failure::told;
+use crate::pods::{self, Pod};
 use crate::prepare::{is_looked_after, sorted};
 use crate::render;
 use crate::servers::args::Doctor;
@@ -147,7 +148,6 @@ async fn ask_controllers(server: &Server, group: &Group, objects: &mut Objects) 
 }
 
 async fn pods(server: &Server, group: &Group) -> Result<BTreeMap<SiteName, Pods>, kube::Error> {
-    let api: Api<Pod> = Api::namespaced(server.client(), &group.key.namespace);
     let mut found = BTreeMap::new();
     for site in &group.spec.sites {
         let selector = if site.pod_selector.is_empty() {
@@ -159,13 +159,8 @@ async fn pods(server: &Server, group: &Group) -> Result<BTreeMap<SiteName, Pods>
             let labels = site.pod_selector.iter().map(|(key, value)| format!("{key}={value}"));
             labels.collect::<Vec<_>>().join(",")
         };
-        let pods = api.list(&ListParams::default().labels(&selector)).await?.items;
-        let is_primary = |pod: &&Pod| {
-            let labels = pod.metadata.labels.as_ref();
-            labels
-                .and_then(|labels| labels.get("shipstream.io/role"))
-                .is_some_and(|role| role == "primary")
-        };
+        let pods = pods::list(server, &group.key.namespace, &ListParams::default().labels(&selector)).await?;
+        let is_primary = |pod: &&Pod| pod.label("shipstream.io/role") == Some("primary");
         let counted = Pods {
             count: pods.len(),
             primary: pods.iter().filter(is_primary).count(),

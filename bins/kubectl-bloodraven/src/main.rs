@@ -25,6 +25,7 @@ mod follow;
 mod hold;
 mod kubeconfig;
 mod leases;
+mod pods;
 mod prepare;
 mod promote;
 mod reclone;

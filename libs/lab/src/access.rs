@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
-use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
+use k8s_openapi::api::core::v1::ServiceAccount;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use mysql_async::{Conn, Opts};
 
@@ -13,7 +13,7 @@ use crate::error::LabError;
 use crate::faults::HttpFaultProxy;
 use crate::lab::Lab;
 use crate::manifests::AccountName;
-use crate::proxy::{SITE_LABEL, ServiceProxy};
+use crate::proxy::{Pod, SITE_LABEL, ServiceProxy};
 use crate::servers::{knot as knot_server, kube as kube_server, mysql_setup};
 use crate::state::{Account, KnotNode, KubeNode, MysqlNode, NatsNode, ValkeyNode};
 use crate::wall_clock::WallClock;

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use kube::api::{Api, DynamicObject, Patch, PatchParams};
+use kube::api::{Api, ApiResource, DynamicObject, Patch, PatchParams};
 use kube::core::GroupVersionKind;
 use kube::discovery::{Scope, oneshot};
-use kube::runtime::wait::{await_condition, conditions};
+use kube::runtime::wait::await_condition;
 use kube::{Client, ResourceExt};
 use serde_json::Value;
 
@@ -117,9 +117,9 @@ async fn apply_one(
 
 /// Waits until every definition is served.
 async fn await_definitions(client: &Client, names: &[String]) -> Result<(), LabError> {
-    let api: Api<CustomResourceDefinition> = Api::all(client.clone());
+    let api = Api::all_with(client.clone(), &ApiResource::erase::<CustomResourceDefinition>(&()));
     for name in names {
-        let established = await_condition(api.clone(), name, conditions::is_crd_established());
+        let established = await_condition(api.clone(), name, is_established);
         let doing = || format!("waiting until {name} is established");
         tokio::time::timeout(ESTABLISHED_BUDGET, established)
             .await
@@ -127,6 +127,13 @@ async fn await_definitions(client: &Client, names: &[String]) -> Result<(), LabE
             .map_err(|error| LabError::kube(doing(), error))?;
     }
     Ok(())
+}
+
+/// Read from JSON, since the code that reads a whole definition is built anew for each program.
+fn is_established(definition: Option<&DynamicObject>) -> bool {
+    let conditions = definition.and_then(|definition| definition.data.pointer("/status/conditions")?.as_array());
+    let mut conditions = conditions.into_iter().flatten();
+    conditions.any(|condition| condition["type"] == "Established" && condition["status"] == "True")
 }
 
 async fn evaluates_rules(client: &Client) -> Result<bool, LabError> {

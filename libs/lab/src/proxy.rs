@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1;
+use kube::core::PartialObjectMeta;
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, Client, ResourceExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -20,6 +21,9 @@ pub const SITE_LABEL: &str = "shipstream.io/site";
 const FIRST_LIST_BUDGET: Duration = Duration::from_secs(10);
 /// Pause before the pods are watched anew after the API server was lost.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// A pod's metadata, which is all that a Service selects by. Code that reads whole pods takes a quarter of a minute to build.
+pub(crate) type Pod = PartialObjectMeta<v1::Pod>;
 
 /// A Service of a cluster that is not there: a loopback address whose new connections go to the pod that matches the
 /// selector at that moment. Connections that exist stay where they are; with no matching pod a connection is reset at
@@ -247,10 +251,9 @@ mod tests {
     use std::collections::{BTreeMap, HashMap};
     use std::net::SocketAddr;
 
-    use k8s_openapi::api::core::v1::Pod;
     use kube::runtime::watcher::Event;
 
-    use super::{Pods, SITE_LABEL};
+    use super::{Pod, Pods, SITE_LABEL};
 
     fn pod(name: &str, site: &str) -> Pod {
         serde_json::from_value(serde_json::json!({"metadata": {"name": name, "labels": {SITE_LABEL: site}}})).unwrap()

@@ -2,6 +2,18 @@
 
 use crate::{GroupKey, SiteName};
 
+/// The controllers, by the name of their component. The executable and the ServiceAccount of each are called `bloodraven-<name>`.
+pub const CONTROLLERS: [&str; 8] = [
+    "admission",
+    "status-writer",
+    "fencer",
+    "lag-watcher",
+    "promoter",
+    "dragonfly-promoter",
+    "topology-manager",
+    "publisher",
+];
+
 /// The name in the certificate by which controllers prove to sidecars who they are.
 pub const CONTROLLER_CERTIFICATE: &str = "controller.bloodraven";
 

@@ -1,11 +1,12 @@
 //! Secrets with certificates, and what becomes of them in pods.
 
 use anyhow::Context;
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::ListParams;
 
 use crate::api::Server;
+use crate::pods::{self, Pod};
 
 /// A Secret with a certificate, where it is or is to be.
 pub(super) struct Place {
@@ -43,12 +44,8 @@ impl Place {
 
     /// Whether a pod is to have its files from the Secret. It runs on for a while after the Secret was deleted to be made anew.
     async fn is_mounted(&self, server: &Server) -> bool {
-        let pods: Api<Pod> = Api::namespaced(server.client(), &self.namespace);
-        let found = pods.list(&ListParams::default()).await;
-        let specs = found.into_iter().flat_map(|pods| pods.items).filter_map(|pod| pod.spec);
-        let mut secrets = specs
-            .flat_map(|spec| spec.volumes.unwrap_or_default())
-            .filter_map(|volume| volume.secret?.secret_name);
+        let found = pods::list(server, &self.namespace, &ListParams::default()).await;
+        let mut secrets = found.iter().flatten().flat_map(Pod::secrets);
         secrets.any(|name| name == self.name)
     }
 }

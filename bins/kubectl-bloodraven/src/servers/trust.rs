@@ -1,11 +1,12 @@
 //! Which authorities running controllers trust: those beside the certificates that their pods have out of Secrets.
 
-use k8s_openapi::api::core::v1::{Container, Pod, Secret};
+use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::ListParams;
 
 use super::place::{Place, entry};
 use crate::api::Server;
+use crate::pods;
 
 /// The program that knows the sidecars, as its container is called or started.
 const PROGRAM: &str = "topology-manager";
@@ -23,26 +24,15 @@ pub(super) struct Trust {
 impl Trust {
     /// Looks at the controllers of a namespace; nothing where none of their pods is found, or their Secrets may not be read.
     pub(super) async fn of_controllers(server: &Server, namespace: &str) -> Option<Self> {
-        let pods: Api<Pod> = Api::namespaced(server.client(), namespace);
-        let pods = pods.list(&ListParams::default()).await.ok()?;
+        let pods = pods::list(server, namespace, &ListParams::default()).await.ok()?;
         // Those of an installation that is just going say nothing.
-        let stay = pods
-            .items
-            .into_iter()
-            .filter(|pod| pod.metadata.deletion_timestamp.is_none());
-        let mut specs = stay.filter_map(|pod| pod.spec);
-        let spec = specs.find(|spec| spec.containers.iter().any(is_program))?;
+        let pod = pods.iter().find(|pod| !pod.is_terminating() && pod.runs(PROGRAM))?;
         let mut trust = Self {
             secrets: Vec::new(),
             authorities: Vec::new(),
         };
-        let secrets = spec
-            .volumes
-            .unwrap_or_default()
-            .into_iter()
-            .filter_map(|volume| volume.secret);
-        for name in secrets.filter_map(|secret| secret.secret_name) {
-            let stored = Place::read(server, namespace, &name).await.ok()?.stored;
+        for name in pod.secrets() {
+            let stored = Place::read(server, namespace, name).await.ok()?.stored;
             // The Secret of the programs' own certificate has the authority beside it.
             let text = |key: &str| stored.as_ref().and_then(|stored| entry(stored, key));
             if let (Some(authority), Some(_)) = (text("ca.crt"), text("tls.crt")) {
@@ -74,11 +64,6 @@ impl Trust {
         let is_known = |place: &Place| place.stored.as_ref().is_some_and(|stored| self.knows(stored));
         places.find(|place| place.name.ends_with(AUTHORITIES) && is_known(place))
     }
-}
-
-fn is_program(container: &Container) -> bool {
-    let mut words = [&container.command, &container.args].into_iter().flatten().flatten();
-    container.name.ends_with(PROGRAM) || words.any(|word| word.ends_with(PROGRAM))
 }
 
 /// The certificates of a PEM text, without the white space that editors and templates change.

@@ -12,9 +12,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, bail};
+use bloodraven_types::names::CONTROLLERS;
 use serde_json::{Map, Value, json};
 
-use super::pods::{CONTROLLERS, SITES};
+use super::pods::SITES;
 use super::project::checked;
 
 /// The site that has them. The others do without: a server with a clock of its own takes three times the processor time.

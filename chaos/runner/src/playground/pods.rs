@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
 use bloodraven_messages::v1::STREAM;
+use bloodraven_types::names::CONTROLLERS;
 use k8s_openapi::api::core::v1;
 use kube::api::ListParams;
 use kube::{Api, Client};
@@ -17,17 +18,6 @@ use crate::scenario::object::{CONTROL_PLANE, Mode, Selector};
 
 /// The sites, in the order of the compose file.
 pub const SITES: [&str; 3] = ["iad", "pdx", "ord"];
-/// The controllers, by the name of their component.
-pub(super) const CONTROLLERS: [&str; 8] = [
-    "admission",
-    "status-writer",
-    "fencer",
-    "lag-watcher",
-    "promoter",
-    "dragonfly-promoter",
-    "topology-manager",
-    "publisher",
-];
 /// The control plane's pods: label and service.
 const CONTROL_PLANE_PODS: [&str; 2] = ["kube-apiserver", "etcd"];
 

@@ -1,0 +1,90 @@
+//! Pods, and the few fields of theirs that the plugin reads.
+//!
+//! They are read as JSON: the whole type is several hundred others, and the code that reads them is built anew for each program.
+
+use k8s_openapi::api::core::v1;
+use kube::api::{ApiResource, DynamicObject, ListParams};
+use kube::{Api, ResourceExt as _};
+use serde_json::Value;
+
+use crate::api::Server;
+
+/// A pod as the API server has it.
+pub(crate) struct Pod(DynamicObject);
+
+/// The pods of a namespace.
+pub(crate) async fn list(server: &Server, namespace: &str, params: &ListParams) -> Result<Vec<Pod>, kube::Error> {
+    let api = Api::namespaced_with(server.client(), namespace, &ApiResource::erase::<v1::Pod>(&()));
+    Ok(api.list(params).await?.into_iter().map(Pod).collect())
+}
+
+impl Pod {
+    /// The value of one of its labels.
+    pub(crate) fn label(&self, key: &str) -> Option<&str> {
+        self.0.labels().get(key).map(String::as_str)
+    }
+
+    /// Whether it was deleted and has not ended yet.
+    pub(crate) const fn is_terminating(&self) -> bool {
+        self.0.metadata.deletion_timestamp.is_some()
+    }
+
+    /// The names of the Secrets that are volumes of it.
+    pub(crate) fn secrets(&self) -> impl Iterator<Item = &str> {
+        items(&self.0.data, "/spec/volumes").filter_map(|volume| volume.pointer("/secret/secretName")?.as_str())
+    }
+
+    /// Whether a container's name, or a word that it is started with, ends with the name of the program.
+    pub(crate) fn runs(&self, program: &str) -> bool {
+        items(&self.0.data, "/spec/containers").any(|container| {
+            let words = items(container, "/command").chain(items(container, "/args"));
+            let mut words = words.chain(container.get("name")).filter_map(Value::as_str);
+            words.any(|word| word.ends_with(program))
+        })
+    }
+}
+
+/// The items of a list, which the API server leaves out when it is empty.
+fn items<'a>(value: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+    value.pointer(pointer).and_then(Value::as_array).into_iter().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn pod(spec: &Value) -> Pod {
+        Pod(serde_json::from_value(json!({ "metadata": {}, "spec": spec })).unwrap())
+    }
+
+    /// A program is found by its container's name, its command or an argument, and not by its image.
+    #[test]
+    fn a_program_is_found_however_it_is_started() {
+        let cases = [
+            (json!({ "name": "topology-manager" }), true),
+            (
+                json!({ "name": "main", "command": ["/usr/bin/bloodraven-topology-manager"] }),
+                true,
+            ),
+            (
+                json!({ "name": "main", "args": ["--", "bloodraven-topology-manager"] }),
+                true,
+            ),
+            (json!({ "name": "fencer", "image": "topology-manager" }), false),
+        ];
+        for (container, expected) in cases {
+            let pod = pod(&json!({ "containers": [{ "name": "proxy" }, container] }));
+            assert_eq!(pod.runs("topology-manager"), expected, "{container}");
+        }
+    }
+
+    /// Of the volumes only Secrets count, and a pod may have none.
+    #[test]
+    fn secrets_are_those_of_its_volumes() {
+        let volumes = json!([{ "name": "a", "emptyDir": {} }, { "name": "b", "secret": { "secretName": "tls" } }]);
+        assert!(pod(&json!({ "volumes": volumes })).secrets().eq(["tls"]));
+        assert_eq!(pod(&json!({})).secrets().count(), 0);
+    }
+}
