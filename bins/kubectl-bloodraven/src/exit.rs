@@ -10,3 +10,5 @@ pub(crate) const UNFINISHED: u8 = 6;
 pub(crate) const USAGE: u8 = 64;
 /// The API server did not answer or refused, as in sysexits.
 pub(crate) const UNAVAILABLE: u8 = 69;
+/// A panic, as in every program written in Rust.
+pub(crate) const PANICKED: i32 = 101;

@@ -52,6 +52,12 @@ use api::Server;
 use args::{Arguments, Verb};
 
 fn main() -> ExitCode {
+    // A release build would abort after a panic, which printing into a pipe that was closed is too, and leave a core file.
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report(panic);
+        std::process::exit(exit::PANICKED);
+    }));
     if let Some(words) = complete::words(std::env::args_os()) {
         return within_runtime(async { Ok(complete::run(&words).await) });
     }

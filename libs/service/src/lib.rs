@@ -85,7 +85,8 @@ mod shutdown;
 mod tasks;
 pub mod telemetry;
 mod term;
-pub mod testing;
+#[cfg(test)]
+mod testing;
 
 pub use admin::Admin;
 pub use args::CommonArgs;

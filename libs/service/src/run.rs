@@ -10,7 +10,6 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::admin::Admin;
@@ -22,7 +21,7 @@ use crate::health::Health;
 use crate::ids::IdSource;
 use crate::metrics::{self, Buckets, MessageCounter, MetricsHandle};
 use crate::shutdown::{self, Ending};
-use crate::tasks::{Failure, TaskOutput, Tasks};
+use crate::tasks::{TaskOutput, Tasks};
 use crate::telemetry;
 
 /// Wrong usage, as in sysexits.
@@ -131,8 +130,8 @@ impl Service {
 
     /// Runs the body until a signal, a failure, or the end of the body and all tasks it has spawned.
     ///
-    /// Exit codes: 0 stopped in order, 1 a task failed or did not stop in time, 64 wrong usage or configuration, 70 a task
-    /// panicked, 71 the system refused something at the start, 128 + n ended at once by a second signal n.
+    /// Exit codes: 0 stopped in order, 1 a task failed or did not stop in time, 64 wrong usage or configuration, 70 a
+    /// panic, 71 the system refused something at the start, 128 + n ended at once by a second signal n.
     pub fn run<C, F, Fut>(self, body: F) -> ExitCode
     where
         C: Config,
@@ -242,13 +241,24 @@ impl Service {
         let signals = shutdown::signals()?;
         metrics.keep_up();
         let grace = loaded.config.common().shutdown_grace;
-        let ServiceParts {
-            context,
-            failures,
-            stop_admin,
-        } = assemble(self.name, loaded, metrics).await?;
+        let (health, stop_admin, cancel) = (Health::default(), CancellationToken::new(), CancellationToken::new());
+        let address = loaded.config.common().admin.address;
+        let admin = Admin::serve(address, health.clone(), metrics, loaded.show(), stop_admin.clone())
+            .await
+            .map_err(|error| format!("admin.address = {address}: {error}"))?;
+        let (tasks, failures) = Tasks::new(cancel.clone());
+        let context = Context {
+            config: Arc::new(loaded.config),
+            binary: self.name,
+            cancel: cancel.clone(),
+            tasks: tasks.clone(),
+            health,
+            admin,
+            messages: MessageCounter::new(self.name),
+            clock: SystemClock::new(),
+            ids: IdSource::default(),
+        };
         tracing::info!(address = %context.admin.address(), "admin endpoints are served");
-        let (tasks, cancel) = (context.tasks.clone(), context.cancel.clone());
         spawn_body(context, body);
         let ending = shutdown::supervise(&tasks, failures, &cancel, signals, grace).await;
         stop_admin.cancel();
@@ -256,46 +266,8 @@ impl Service {
     }
 }
 
-/// A context, and what its supervisor keeps for itself.
-pub(crate) struct ServiceParts<C> {
-    pub(crate) context: Context<C>,
-    pub(crate) failures: mpsc::UnboundedReceiver<Failure>,
-    /// Ends the admin server.
-    pub(crate) stop_admin: CancellationToken,
-}
-
-/// Binds the admin endpoints and makes the context of a body.
-pub(crate) async fn assemble<C: Config>(
-    binary: &'static str,
-    loaded: Loaded<C>,
-    metrics: MetricsHandle,
-) -> Result<ServiceParts<C>, BoxError> {
-    let (health, stop_admin, cancel) = (Health::default(), CancellationToken::new(), CancellationToken::new());
-    let address = loaded.config.common().admin.address;
-    let admin = Admin::serve(address, health.clone(), metrics, loaded.show(), stop_admin.clone())
-        .await
-        .map_err(|error| format!("admin.address = {address}: {error}"))?;
-    let (tasks, failures) = Tasks::new(cancel.clone());
-    let context = Context {
-        config: Arc::new(loaded.config),
-        binary,
-        cancel,
-        tasks,
-        health,
-        admin,
-        messages: MessageCounter::new(binary),
-        clock: SystemClock::new(),
-        ids: IdSource::default(),
-    };
-    Ok(ServiceParts {
-        context,
-        failures,
-        stop_admin,
-    })
-}
-
 /// Starts the body as the first task, and lets readiness end with the stop.
-pub(crate) fn spawn_body<C, F, Fut>(context: Context<C>, body: F)
+fn spawn_body<C, F, Fut>(context: Context<C>, body: F)
 where
     C: Config,
     F: FnOnce(Context<C>) -> Fut + Send + 'static,

@@ -51,17 +51,14 @@ pub(crate) enum Ending {
     Stuck(Vec<String>),
     /// A second signal came while draining.
     Forced(Signal),
-    /// This task panicked with this message.
-    Panicked(String, String),
 }
 
 impl Ending {
-    /// The exit code: 0 clean, 1 failed or stuck, 70 (software error of sysexits) panicked, 128 + n forced by signal n.
+    /// The exit code: 0 clean, 1 failed or stuck, 128 + n forced by signal n.
     pub(crate) const fn code(&self) -> u8 {
         match self {
             Self::Clean => 0,
             Self::Failed | Self::Stuck(_) => 1,
-            Self::Panicked(..) => 70,
             Self::Forced(signal) => signal.code(),
         }
     }
@@ -97,9 +94,7 @@ pub(crate) async fn supervise(
         // A failure is looked at before the end of all work that it may have caused.
         biased;
         Some(failure) = failures.recv() => {
-            if let Some(ending) = judge(&failure) {
-                return ending;
-            }
+            log_failure(&failure);
             failed = true;
         }
         Some(signal) = signals.next() => {
@@ -115,9 +110,7 @@ pub(crate) async fn supervise(
         tokio::select! {
             biased;
             Some(failure) = failures.recv() => {
-                if let Some(ending) = judge(&failure) {
-                    return ending;
-                }
+                log_failure(&failure);
                 failed = true;
             }
             () = tasks.ended() => break,
@@ -135,28 +128,18 @@ pub(crate) async fn supervise(
     }
     // The last task may have failed and ended between two looks.
     while let Ok(failure) = failures.try_recv() {
-        if let Some(ending) = judge(&failure) {
-            return ending;
-        }
+        log_failure(&failure);
         failed = true;
     }
     if failed { Ending::Failed } else { Ending::Clean }
 }
 
-/// Logs the failure of a task, here and nowhere else. A panic ends the process at once: it is not known what state it has left.
-fn judge(failure: &Failure) -> Option<Ending> {
+/// Logs the failure of a task, here and nowhere else.
+fn log_failure(failure: &Failure) {
     let task = &*failure.task;
     match &failure.kind {
-        FailureKind::Error(error) => {
-            tracing::error!(task, error = chain(error.as_ref()), "task failed");
-            None
-        }
-        FailureKind::EndedEarly => {
-            tracing::error!(task, "task ended although it had to run until the stop");
-            None
-        }
-        // The panic hook has logged it already, with its place in the code.
-        FailureKind::Panic(message) => Some(Ending::Panicked(task.to_owned(), message.clone())),
+        FailureKind::Error(error) => tracing::error!(task, error = chain(error.as_ref()), "task failed"),
+        FailureKind::EndedEarly => tracing::error!(task, "task ended although it had to run until the stop"),
     }
 }
 
@@ -273,20 +256,6 @@ mod tests {
         let with_work = fixture();
         with_work.tasks.spawn("work", async {});
         assert_eq!(with_work.end([]).await, Ending::Clean);
-    }
-
-    /// A panic ends the process with code 70 and does not wait for the others.
-    #[tokio::test(start_paused = true)]
-    async fn a_panic_ends_at_once() {
-        let fixture = fixture();
-        fixture.tasks.spawn("other", std::future::pending::<()>());
-        let holds = std::hint::black_box(false);
-        fixture
-            .tasks
-            .spawn("broken", async move { assert!(holds, "cannot be") });
-        let ending = fixture.end([]).await;
-        assert_eq!(ending.code(), 70);
-        assert_eq!(ending, Ending::Panicked("broken".to_owned(), "cannot be".to_owned()));
     }
 
     /// Cancelling the token from within stops the process like a signal does.

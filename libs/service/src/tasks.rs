@@ -1,9 +1,7 @@
-//! Supervised tasks. Nothing runs unnamed, nothing fails unseen: an error stops the process in order, a panic at once, and a task that
-//! keeps a stop waiting is known by name.
+//! Supervised tasks. Nothing runs unnamed, nothing fails unseen: an error stops the process in order, and a task that keeps a stop
+//! waiting is known by name. A panic never gets here: the panic hook ends the process.
 
-use std::any::Any;
 use std::collections::BTreeMap;
-use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::FutureExt;
@@ -49,8 +47,6 @@ pub(crate) struct Failure {
 pub(crate) enum FailureKind {
     /// It returned an error.
     Error(BoxError),
-    /// It panicked with this message.
-    Panic(String),
     /// It was to run until the stop and returned before.
     EndedEarly,
 }
@@ -151,15 +147,10 @@ impl Tasks {
         let span = tracing::info_span!("task", task = %name);
         let shared = Arc::clone(&self.shared);
         let work = async move {
-            let outcome = shared
-                .abandon
-                .run_until_cancelled(AssertUnwindSafe(future).catch_unwind())
-                .await;
-            let kind = match outcome {
-                Some(Ok(Ok(()))) if must_last && !shared.cancel.is_cancelled() => Some(FailureKind::EndedEarly),
-                Some(Ok(Ok(()))) | None => None,
-                Some(Ok(Err(error))) => Some(FailureKind::Error(error)),
-                Some(Err(payload)) => Some(FailureKind::Panic(panic_message(payload.as_ref()))),
+            let kind = match shared.abandon.run_until_cancelled(future).await {
+                Some(Ok(())) if must_last && !shared.cancel.is_cancelled() => Some(FailureKind::EndedEarly),
+                Some(Ok(())) | None => None,
+                Some(Err(error)) => Some(FailureKind::Error(error)),
             };
             if let Some(kind) = kind {
                 // The supervisor does not listen once the process is past its drain, and then it is ending anyway.
@@ -201,10 +192,4 @@ impl Drop for Entry {
             .names
             .remove(&self.id);
     }
-}
-
-fn panic_message(payload: &(dyn Any + Send)) -> String {
-    let text = payload.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| payload.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "no message".to_owned())
 }

@@ -34,6 +34,10 @@ fn child() {
             "stubborn" => context.tasks.spawn_loop("stubborn", std::future::pending::<()>()),
             "failing" => return Err(BoxError::from("the bus is gone")),
             "panicking" => panic!("cannot be"),
+            "panicking-aside" => {
+                context.tasks.spawn_loop("waiter", wait(context.clone()));
+                tokio::spawn(async { panic!("cannot be") });
+            }
             other => panic!("no mode {other}"),
         }
         tracing::info!("up");
@@ -158,6 +162,15 @@ fn failures_are_logged_once_and_show_in_the_exit_code() {
         assert!(!rest.contains("ERROR"), "{rest}");
         assert_eq!(status.code(), Some(code));
     }
+}
+
+/// A panic in a task that is not supervised, such as a library's, ends the process too.
+#[test]
+fn a_panic_aside_ends_the_process() {
+    let mut service = Running::start("panicking-aside", FREE_PORT);
+    assert_eq!(service.line("panic")["error"], "cannot be");
+    assert_eq!(service.line("ended")["exitCode"], 70);
+    assert_eq!(service.end().0.code(), Some(70));
 }
 
 /// Wrong usage and wrong configuration exit with 64 before anything is started; questions are answered on stdout.

@@ -96,11 +96,24 @@ fn begin(workspace: &Workspace, needed: &Needed<'_>, screen: &Arc<Screen>) -> mp
 
 /// Has programs built that need no library of this machine, and do not name the folder in which it keeps the sources of dependencies.
 fn link_statically(cargo: &mut std::process::Command) {
-    let mut flags = vec!["-Ctarget-feature=+crt-static".to_owned()];
+    // Without symbols a backtrace says nothing, and that is all that the tables of a program which never unwinds are for.
+    let mut flags = Vec::from(["-Ctarget-feature=+crt-static", "-Cforce-unwind-tables=no"].map(str::to_owned));
+    let library = std::process::Command::new("getconf").arg("GNU_LIBC_VERSION").output();
+    if library.is_ok_and(|library| reads_packed_relocations(&String::from_utf8_lossy(&library.stdout))) {
+        // A megabyte of each program.
+        flags.push("-Clink-arg=-Wl,-z,pack-relative-relocs".to_owned());
+    }
     let home = std::env::var_os("CARGO_HOME");
     flags.extend(home.map(|home| format!("--remap-path-prefix={}=cargo", home.display())));
     // In this form a path may have spaces.
     cargo.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
+}
+
+/// Whether a program starts that has them and this C library inside, as `getconf` names it. With an older one it crashes.
+fn reads_packed_relocations(library: &str) -> bool {
+    let version = library.trim().strip_prefix("glibc ").unwrap_or_default();
+    let numbers: Vec<u32> = version.split('.').map_while(|number| number.parse().ok()).collect();
+    numbers.as_slice() >= [2, 36].as_slice()
 }
 
 fn spawn(tell: &Sender<anyhow::Result<()>>, work: impl FnOnce() -> anyhow::Result<()> + Send + 'static) {
@@ -109,4 +122,20 @@ fn spawn(tell: &Sender<anyhow::Result<()>>, work: impl FnOnce() -> anyhow::Resul
         // There is no receiver any more once something else has failed.
         let _ = tell.send(work());
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Relocations are packed from glibc 2.36 on, and not where the library is unknown.
+    #[test]
+    fn packed_relocations_need_a_recent_library() {
+        for library in ["glibc 2.36\n", "glibc 2.41.9000\n", "glibc 3.0"] {
+            assert!(reads_packed_relocations(library), "{library}");
+        }
+        for library in ["glibc 2.35\n", "glibc 2.4", "musl 9.9", ""] {
+            assert!(!reads_packed_relocations(library), "{library}");
+        }
+    }
 }

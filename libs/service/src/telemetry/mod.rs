@@ -64,7 +64,10 @@ pub enum TelemetryError {
     Installed(#[from] TryInitError),
 }
 
-/// Sets up logging for the process, and lets panics be logged as errors.
+/// The exit code after a panic: the software error of sysexits.
+const PANICKED: i32 = 70;
+
+/// Sets up logging for the process, and lets a panic in any thread be logged as an error and end the process.
 ///
 /// # Errors
 ///
@@ -93,7 +96,7 @@ pub fn init(binary: &str, config: &LogConfig) -> Result<(), TelemetryError> {
     tracing_subscriber::registry()
         .with(layer.with_filter(filter))
         .try_init()?;
-    std::panic::set_hook(Box::new(log_panic));
+    std::panic::set_hook(Box::new(exit_on_panic));
     Ok(())
 }
 
@@ -109,8 +112,10 @@ fn moved(filter: &str) -> String {
     moved.collect()
 }
 
-/// A panic is one line like any other; without this it would break the JSON stream.
-fn log_panic(info: &std::panic::PanicHookInfo<'_>) {
+/// A panic is one line like any other, so that it does not break the JSON stream. The process ends at once, as after a kill, which every
+/// program has to survive: it is not known what state the panic has left, and one that has lost a task unseen would look healthy.
+/// Nothing unwinds, so a release build, which cannot, does what the tests see.
+fn exit_on_panic(info: &std::panic::PanicHookInfo<'_>) {
     let location = info.location().map(ToString::to_string).unwrap_or_default();
     let message = info.payload_as_str().unwrap_or("no message");
     let thread = std::thread::current();
@@ -124,6 +129,8 @@ fn log_panic(info: &std::panic::PanicHookInfo<'_>) {
         backtrace,
         "panic"
     );
+    tracing::info!(exitCode = PANICKED, ending = "Panicked", "ended");
+    std::process::exit(PANICKED);
 }
 
 #[cfg(test)]
