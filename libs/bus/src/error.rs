@@ -1,7 +1,5 @@
 //! What can go wrong on the bus.
 
-use bloodraven_messages::latest::DecodeError;
-
 /// The result of a call to the bus.
 pub type Result<T> = std::result::Result<T, Error>;
 
@@ -47,14 +45,5 @@ pub enum Error {
         /// What the client says.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
-    },
-    /// A stored message cannot be read.
-    #[error("a message of {subject} cannot be read")]
-    Decode {
-        /// Its subject.
-        subject: String,
-        /// Why.
-        #[source]
-        source: DecodeError,
     },
 }

@@ -88,7 +88,6 @@ mod term;
 #[cfg(test)]
 mod testing;
 
-pub use admin::Admin;
 pub use args::CommonArgs;
 pub use clock::SystemClock;
 pub use error::{BoxError, chain};

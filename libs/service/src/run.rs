@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::Admin;
+use crate::admin;
 use crate::args;
 use crate::clock::SystemClock;
 use crate::config::{Config, Loaded, Sources, load};
@@ -42,8 +42,6 @@ pub struct Context<C> {
     pub tasks: Tasks,
     /// Registers readiness checks and heartbeats.
     pub health: Health,
-    /// The admin server, to mount routes on.
-    pub admin: Admin,
     /// Counts handled messages.
     pub messages: MessageCounter,
     /// The machine's clock.
@@ -61,7 +59,6 @@ impl<C> Context<C> {
             cancel: self.cancel.clone(),
             tasks: self.tasks.clone(),
             health: self.health.clone(),
-            admin: self.admin.clone(),
             messages: self.messages.clone(),
             clock: self.clock,
             ids: self.ids,
@@ -243,7 +240,7 @@ impl Service {
         let grace = loaded.config.common().shutdown_grace;
         let (health, stop_admin, cancel) = (Health::default(), CancellationToken::new(), CancellationToken::new());
         let address = loaded.config.common().admin.address;
-        let admin = Admin::serve(address, health.clone(), metrics, loaded.show(), stop_admin.clone())
+        let address = admin::serve(address, health.clone(), metrics, loaded.show(), stop_admin.clone())
             .await
             .map_err(|error| format!("admin.address = {address}: {error}"))?;
         let (tasks, failures) = Tasks::new(cancel.clone());
@@ -253,12 +250,11 @@ impl Service {
             cancel: cancel.clone(),
             tasks: tasks.clone(),
             health,
-            admin,
             messages: MessageCounter::new(self.name),
             clock: SystemClock::new(),
             ids: IdSource::default(),
         };
-        tracing::info!(address = %context.admin.address(), "admin endpoints are served");
+        tracing::info!(%address, "admin endpoints are served");
         spawn_body(context, body);
         let ending = shutdown::supervise(&tasks, failures, &cancel, signals, grace).await;
         stop_admin.cancel();

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! Context::term ─► Context of the work ─► its tasks, checks and heartbeats
-//!              └─► Term ─► stop: as a signal stops the process;  abandon: at the next await;  ended: nothing of it is left
+//!              └─► Term ─► abandon: at the next await;  ended: nothing of it is left
 //! ```
 
 use tokio_util::sync::CancellationToken;
@@ -42,11 +42,6 @@ impl<C> Context<C> {
 }
 
 impl Term {
-    /// Asks all of its tasks to stop in good order.
-    pub fn stop(&self) {
-        self.cancel.cancel();
-    }
-
     /// Drops all of its tasks at the awaits where they are, as the end of a process does.
     pub fn abandon(&self) {
         self.cancel.cancel();
@@ -76,7 +71,7 @@ mod tests {
         (process, Term { cancel, tasks, health }, failures)
     }
 
-    /// A term that is asked to stop lets its tasks finish; one that is abandoned drops them where they are. Neither is a
+    /// A term that stops with the process lets its tasks finish; one that is abandoned drops them where they are. Neither is a
     /// failure of the process, and a task that keeps it waiting is known by name.
     #[tokio::test(start_paused = true)]
     async fn a_term_ends_without_the_process() {
@@ -87,7 +82,7 @@ mod tests {
             cancel.cancelled().await;
             tokio::time::sleep(Duration::from_secs(2)).await;
         });
-        term.stop();
+        term.cancel.cancel();
         let began = tokio::time::Instant::now();
         term.ended().await;
         assert_eq!(began.elapsed(), Duration::from_secs(2));

@@ -253,11 +253,6 @@ impl World {
         let state = self.state();
         state.violations.iter().map(ToString::to_string).collect()
     }
-
-    /// What must never be and was.
-    pub fn violated(&self) -> Vec<Violation> {
-        self.state().violations.clone()
-    }
 }
 
 impl WorldState {

@@ -14,7 +14,6 @@ mod semi_sync;
 use std::time::Duration;
 
 use bloodraven_ports::DatabaseError;
-use bloodraven_types::ServerUuid;
 use mysql_async::Conn;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -44,11 +43,6 @@ impl MysqlSession {
     /// The server's id of this connection.
     pub const fn connection_id(&self) -> u64 {
         self.identity.connection_id
-    }
-
-    /// The server that the session is with; it stays the same as long as the session lasts.
-    pub const fn server_uuid(&self) -> ServerUuid {
-        self.identity.server_uuid
     }
 
     /// Prepares a fresh connection until the deadline and gives it to its task: one round trip.
