@@ -12,9 +12,9 @@ use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{ConfigDuration, Group, SiteName};
 
 use crate::api::{Server, Written};
-use crate::args::{Claim, Release};
+use crate::args::{Claim, Kind, Release};
 use crate::clock;
-use crate::exit;
+use crate::exit::{self, refuse};
 
 /// How often it is tried, when another writer changes the group in between.
 const ATTEMPTS: u32 = 10;
@@ -45,7 +45,7 @@ pub(crate) async fn claim(server: &Server, options: &Claim) -> anyhow::Result<u8
         if claimant.kind.honours_holds() && !taken.renewed {
             let holds = server.standing_holds(&group).await?;
             if let Some(holding) = bloodraven_failover::hold::holding(&Group { holds, ..group.clone() }) {
-                give_back(server, &options.group, &claimant).await?;
+                give_back(server, &options.group, options.kind, &claimant).await?;
                 let problem = format!(
                     "not claimed: {} waits for deployments: {}",
                     claimant.kind, holding.detail
@@ -83,9 +83,10 @@ pub(crate) async fn release(server: &Server, options: &Release) -> anyhow::Resul
     ))
 }
 
-async fn give_back(server: &Server, group: &str, claimant: &Claimant) -> anyhow::Result<()> {
+/// Releases the claim, if the claimant still has it.
+pub(crate) async fn give_back(server: &Server, name: &str, kind: Kind, claimant: &Claimant) -> anyhow::Result<()> {
     for _ in 0..ATTEMPTS {
-        let group = server.group(group).await?;
+        let group = server.group(name).await?;
         let Ok(status) = claimant::release(&group, claimant.kind, &claimant.owner) else {
             return Ok(());
         };
@@ -93,9 +94,9 @@ async fn give_back(server: &Server, group: &str, claimant: &Claimant) -> anyhow:
             return Ok(());
         }
     }
+    let (kind, owner) = (kind.as_argument(), &claimant.owner);
     anyhow::bail!(
-        "the group kept changing; the claim for {} could not be given back: release it",
-        claimant.kind
+        "the group kept changing; give its claim back: kubectl bloodraven release {name} --kind {kind} --owner {owner}"
     )
 }
 
@@ -131,9 +132,4 @@ pub(crate) fn told(group: &Group, claim: &ClaimStatus, renewed: bool, options: &
         "claimed {key} for {kind} as {owner} (epoch {epoch}); {lapse}: kubectl bloodraven release {name} --kind {} --owner {owner}",
         options.kind.as_argument()
     )
-}
-
-fn refuse(code: u8, problem: &str) -> u8 {
-    eprintln!("{problem}");
-    code
 }

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use crate::api::Server;
 use crate::args::{Hold, HoldName, Output, Stability};
 use crate::clock;
-use crate::exit;
+use crate::exit::{self, refuse};
 use crate::leases::LeaseWritten;
 
 /// How often it is tried, when another writer changes the Lease in between.
@@ -255,9 +255,4 @@ pub(crate) fn stability_value(group: &Group, holds: &[DeploymentHold], now: bloo
         fields.insert("message".to_owned(), json!(unstable.detail));
     }
     value
-}
-
-pub(crate) fn refuse(code: u8, problem: &str) -> u8 {
-    eprintln!("{problem}");
-    code
 }

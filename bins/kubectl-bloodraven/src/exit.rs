@@ -12,3 +12,9 @@ pub(crate) const USAGE: u8 = 64;
 pub(crate) const UNAVAILABLE: u8 = 69;
 /// A panic, as in every program written in Rust.
 pub(crate) const PANICKED: i32 = 101;
+
+/// Tells the administrator why nothing is done, and returns the code.
+pub(crate) fn refuse(code: u8, problem: &str) -> u8 {
+    eprintln!("{problem}");
+    code
+}

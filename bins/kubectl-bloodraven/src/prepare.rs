@@ -17,8 +17,10 @@ use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{ConfigDuration, Group, SiteName};
 
 use crate::api::{Server, Written};
+use crate::args::Kind;
+use crate::claim::give_back;
 use crate::clock;
-use crate::exit;
+use crate::exit::{self, refuse};
 use crate::render;
 use crate::servers::args::Prepare;
 use crate::servers::carry_out::{CLOSE, OPEN, UNLOGGED, Work};
@@ -109,7 +111,7 @@ async fn change(
         return Ok(Err(problem));
     }
     let done = carry_out(server, options, &claimant, sites, known, plan).await;
-    give_back(server, &options.group, &claimant).await?;
+    give_back(server, &options.group, Kind::Bootstrap, &claimant).await?;
     done?;
     sites.try_accounts(group, &options.access, known).await?;
     let started = Instant::now();
@@ -262,7 +264,7 @@ async fn carry_out(
         }
         // Nothing is changed for as long as it is only watched, which may be a day.
         if step.act == Act::WatchViolations {
-            give_back(server, &options.group, claimant).await?;
+            give_back(server, &options.group, Kind::Bootstrap, claimant).await?;
         }
         let done = work.carry_out(step).await;
         done.with_context(|| {
@@ -292,25 +294,4 @@ async fn claim(server: &Server, name: &str, claimant: &Claimant) -> anyhow::Resu
         }
         tokio::time::sleep(INTERVAL).await;
     }
-}
-
-async fn give_back(server: &Server, name: &str, claimant: &Claimant) -> anyhow::Result<()> {
-    for _ in 0..ATTEMPTS {
-        let group = server.group(name).await?;
-        let Ok(status) = claimant::release(&group, claimant.kind, &claimant.owner) else {
-            return Ok(());
-        };
-        if server.write_claim(&group, &status.claim.unwrap_or_default()).await? == Written::Done {
-            return Ok(());
-        }
-    }
-    let owner = &claimant.owner;
-    anyhow::bail!(
-        "the group kept changing; give its claim back: kubectl bloodraven release {name} --kind bootstrap --owner {owner}"
-    )
-}
-
-fn refuse(code: u8, problem: &str) -> u8 {
-    eprintln!("{problem}");
-    code
 }

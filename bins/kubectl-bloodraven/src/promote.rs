@@ -13,7 +13,7 @@ use crate::api::{NewestEvent, Server, Written};
 use crate::args::Promote;
 use crate::clock;
 use crate::ending::Ending;
-use crate::exit;
+use crate::exit::{self, refuse};
 use crate::follow::{Follower, Step};
 use crate::request::{Decision, compose, judge};
 
@@ -217,9 +217,4 @@ fn within(retry: Option<Timestamp>, left: Duration) -> bool {
 
 fn say(start: Instant, line: &str) {
     println!("[{:>7.3}s] {line}", start.elapsed().as_secs_f64());
-}
-
-fn refuse(code: u8, problem: &str) -> u8 {
-    eprintln!("{problem}");
-    code
 }

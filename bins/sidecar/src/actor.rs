@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bloodraven_controllers::common::error_log::ErrorLog;
 use bloodraven_controllers::sidecar::{Question, Report, SidecarContext, SidecarLoop, specs};
-use bloodraven_failover::lease::sidecar::Left;
+use bloodraven_failover::lease::sidecar::PersistedState;
 use bloodraven_kubernetes::{ConnectOptions, KubernetesLeases, KubernetesStore, StoreOptions};
 use bloodraven_mysql::{ClientTls, LocalOptions, LocalServer};
 use bloodraven_service::config::Config as _;
@@ -52,7 +52,6 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     let site = SiteName::from(own.site.as_str());
     let client = bloodraven_kubernetes::connect(&ConnectOptions {
         kubeconfig: common.kubernetes.kubeconfig.clone(),
-        context: None,
         program: "sidecar",
     })
     .await?;
@@ -87,7 +86,7 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
         Ok::<(), BoxError>(())
     });
     let can_kill = own.pid_file.is_some();
-    let left = Left {
+    let left = PersistedState {
         promises: ctx.file.record(),
         shut_out: ctx.file.is_closed(),
     };

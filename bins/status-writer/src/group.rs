@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::report;
 
 /// One thing for a group's records.
-pub(crate) type Mail = RecordInput<Acknowledgement>;
+pub(crate) type Input = RecordInput<Acknowledgement>;
 
 /// What a group's task needs.
 #[derive(Clone)]

@@ -12,7 +12,7 @@ use bloodraven_types::GroupKey;
 use bloodraven_worker::{Acknowledgement, BusOnlyConfig, Clients};
 use futures::StreamExt;
 
-use crate::group::{GroupTask, Mail};
+use crate::group::{GroupTask, Input};
 
 /// The loop is alive while it goes round at least this often or waits.
 const HEARTBEAT: Duration = Duration::from_secs(60);
@@ -48,11 +48,11 @@ pub(crate) async fn spawn(context: &Context<BusOnlyConfig>, clients: &Clients) -
                 Some(Turn::Told(delivery)) => groups.told(delivery),
                 Some(Turn::Seen(GroupEvent::Listed)) => ready.ready(),
                 Some(Turn::Seen(GroupEvent::Applied(group))) => {
-                    groups.post(group.key.clone(), Mail::Changed(group.into()));
+                    groups.post(group.key.clone(), Input::Changed(group.into()));
                 }
-                Some(Turn::Seen(GroupEvent::Deleted { key, .. })) => groups.post(key, Mail::Deleted),
+                Some(Turn::Seen(GroupEvent::Deleted { key, .. })) => groups.post(key, Input::Deleted),
                 Some(Turn::Seen(GroupEvent::Unreadable { key, problem })) => {
-                    groups.post(key, Mail::Unreadable(problem))
+                    groups.post(key, Input::Unreadable(problem))
                 }
                 None => break,
             }
@@ -84,10 +84,10 @@ impl Groups {
         };
         let (about, fact) = (message.about.clone(), Box::new(fact.clone()));
         let receipt = Acknowledgement(delivery);
-        self.post(about.group.clone(), Mail::Fact { about, fact, receipt });
+        self.post(about.group.clone(), Input::Fact { about, fact, receipt });
     }
 
-    fn post(&mut self, key: GroupKey, mail: Mail) {
+    fn post(&mut self, key: GroupKey, mail: Input) {
         if let Some(inputs) = self.router.post(key, mail, self.context.clock.monotonic()) {
             let name = format!("group {}", inputs.key);
             self.context.tasks.spawn(name, self.context.clone().run(inputs));

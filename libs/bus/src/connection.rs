@@ -233,6 +233,15 @@ fn on_event(event: &Event, disrupted: &watch::Sender<u64>) {
     disrupted.send_modify(|count| *count = count.wrapping_add(1));
 }
 
+/// Fails only once the client is closed.
+pub(crate) async fn subscribe(client: &async_nats::Client, subject: String) -> Result<async_nats::Subscriber> {
+    let subscribed = client.subscribe(subject.clone()).await;
+    subscribed.map_err(|error| Error::Subscribe {
+        subject,
+        source: Box::new(error),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -17,10 +17,10 @@ mod inbox;
 mod inquiry;
 mod presence;
 mod publisher;
+mod recent;
 mod records;
 mod repeat;
 mod runs;
-mod said;
 mod stream;
 
 pub use connection::{BusOptions, Connection, Credentials, connect};
@@ -31,4 +31,4 @@ pub use presence::Presence;
 pub use publisher::NatsBus;
 pub use records::RecordFeed;
 pub use runs::read_run;
-pub use stream::{STREAM, StreamReport, SyncInterval, ensure_stream};
+pub use stream::{STREAM, ensure_stream};

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use async_nats::Subscriber;
 use bloodraven_messages::latest::{manager_presence, program_presence};
-use bloodraven_ports::{Actor, Clock, Sign};
+use bloodraven_ports::{Actor, Clock, PresenceReply};
 use bloodraven_types::Timestamp;
 use futures::StreamExt as _;
 
-use crate::connection::Connection;
-use crate::error::{Error, Result};
+use crate::connection::{Connection, subscribe};
+use crate::error::Result;
 
 /// The answer of a program that is ready; the time of its clock follows. Older releases take every answer but the next one for this.
 const READY: &str = "ready ";
@@ -29,11 +29,7 @@ impl Presence {
     /// When the client takes no subscription, which is only so once it is closed.
     pub async fn of(connection: &Connection, actor: Actor<'_>) -> Result<Self> {
         let subject = subject(actor);
-        let asked = connection.client.subscribe(subject.clone()).await;
-        let asked = asked.map_err(|error| Error::Subscribe {
-            subject,
-            source: Box::new(error),
-        })?;
+        let asked = subscribe(&connection.client, subject).await?;
         Ok(Self {
             client: connection.client.clone(),
             asked,
@@ -59,12 +55,12 @@ impl Presence {
 }
 
 /// Asks an actor for a sign of life. That no process listens is known at once, that one is stuck after `within`.
-pub(crate) async fn ask(client: &async_nats::Client, actor: Actor<'_>, within: Duration) -> Sign {
+pub(crate) async fn ask(client: &async_nats::Client, actor: Actor<'_>, within: Duration) -> PresenceReply {
     let request = client.request(subject(actor), Vec::new().into());
     match tokio::time::timeout(within, request).await {
-        Ok(Ok(answer)) if answer.payload.as_ref() == NOT_READY => Sign::NotReady,
-        Ok(Ok(answer)) => Sign::Ready(clock(&answer.payload)),
-        Ok(Err(_)) | Err(_) => Sign::Absent,
+        Ok(Ok(answer)) if answer.payload.as_ref() == NOT_READY => PresenceReply::NotReady,
+        Ok(Ok(answer)) => PresenceReply::Ready(clock(&answer.payload)),
+        Ok(Err(_)) | Err(_) => PresenceReply::Absent,
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_nats::header::NATS_MESSAGE_ID;
 use async_nats::{Client, HeaderMap, HeaderValue};
 use bloodraven_messages::latest::{Kind, Message, Payload, encode};
-use bloodraven_ports::{Actor, Bus, BusError, Clock, Sign};
+use bloodraven_ports::{Actor, Bus, BusError, Clock, PresenceReply};
 use bloodraven_types::run::RunRef;
 use bloodraven_types::{Command, Fact, Group, Phase};
 use tokio::sync::{mpsc, watch};
@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use crate::connection::Connection;
 use crate::error::Result;
 use crate::presence;
+use crate::recent::RecentMessages;
 use crate::repeat::{Outgoing, Repeater};
-use crate::said::Said;
 
 /// How many messages can wait to be handed to the client. A run has some 50; this is only full when the connection has
 /// been gone for long and the program goes on publishing.
@@ -41,7 +41,7 @@ struct Shared<C> {
     said: AtomicU64,
     settled: watch::Receiver<u64>,
     last_attempt: AtomicU64,
-    said_before: Said,
+    said_before: RecentMessages,
 }
 
 impl<C: Clock> NatsBus<C> {
@@ -63,7 +63,7 @@ impl<C: Clock> NatsBus<C> {
                 said: AtomicU64::new(0),
                 settled,
                 last_attempt: AtomicU64::new(0),
-                said_before: Said::default(),
+                said_before: RecentMessages::default(),
             }),
         })
     }
@@ -159,7 +159,7 @@ impl<C: Clock> Bus for NatsBus<C> {
         self.publish(&Message::command(source, now, about.clone(), attempt, command))
     }
 
-    async fn sign_of_life(&self, of: Actor<'_>) -> Sign {
+    async fn sign_of_life(&self, of: Actor<'_>) -> PresenceReply {
         presence::ask(&self.shared.client, of, SIGN_OF_LIFE).await
     }
 

@@ -15,7 +15,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, warn};
 
-use crate::error::{Error, Result};
+use crate::connection::subscribe;
+use crate::error::Result;
 
 /// The pause before the first repetition; each further one is twice as long.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
@@ -81,11 +82,7 @@ impl Repeater {
     ) -> Result<Self> {
         let inbox = client.new_inbox();
         let subject = format!("{inbox}.*");
-        let answers = client.subscribe(subject.clone()).await;
-        let answers = answers.map_err(|error| Error::Subscribe {
-            subject,
-            source: Box::new(error),
-        })?;
+        let answers = subscribe(&client, subject).await?;
         Ok(Self {
             client,
             queue,

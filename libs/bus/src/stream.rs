@@ -24,39 +24,18 @@ const MAX_PER_SUBJECT: i64 = 500;
 /// How many copies are kept when the cluster has as many servers.
 const REPLICAS: usize = 3;
 
-/// How often the server writes the stream to disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SyncInterval {
-    /// It cannot be asked for with the rights of a program: only the server's own configuration, or its monitoring port
-    /// (`/varz`, `jetstream.config.sync_interval`), says it. `sync_interval: always` is what belongs there: by default
-    /// an acknowledged message may not survive a power loss (report B48). No run depends on it.
-    Unknown,
-}
-
-/// What was found or made.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StreamReport {
-    /// Whether the stream was not there.
-    pub created: bool,
-    /// How many copies are kept.
-    pub replicas: usize,
-    /// How often the server writes it to disk.
-    pub sync_interval: SyncInterval,
-}
-
 /// Makes the stream, or brings an existing one to what it should be. Can be repeated, and by many at once.
+///
+/// How often a server writes it to disk is for its own configuration to say. `sync_interval: always` belongs there: by default an
+/// acknowledged message may not survive a power loss (report B48). No run depends on it.
 ///
 /// # Errors
 /// When JetStream does not answer, or refuses.
-pub async fn ensure_stream(connection: &Connection) -> Result<StreamReport> {
-    let report = match connection.jetstream.get_stream(STREAM).await {
-        Ok(stream) => adjust(connection, stream.cached_info()).await?,
-        Err(_) => create(connection).await?,
-    };
-    if report.created {
-        info!(stream = STREAM, replicas = report.replicas, "made the stream");
+pub async fn ensure_stream(connection: &Connection) -> Result<()> {
+    match connection.jetstream.get_stream(STREAM).await {
+        Ok(stream) => adjust(connection, stream.cached_info()).await,
+        Err(_) => create(connection).await,
     }
-    Ok(report)
 }
 
 fn wanted(replicas: usize) -> Config {
@@ -80,30 +59,20 @@ fn wanted(replicas: usize) -> Config {
     }
 }
 
-async fn create(connection: &Connection) -> Result<StreamReport> {
-    let failed = |source| Error::Stream {
+async fn create(connection: &Connection) -> Result<()> {
+    // How many servers the cluster has is not told to a client; asking for the copies is the way to find out.
+    let created = match connection.jetstream.create_stream(wanted(REPLICAS)).await {
+        Err(error) if lacks_servers(&error.kind()) => connection.jetstream.create_stream(wanted(1)).await,
+        created => created,
+    };
+    let stream = created.map_err(|error| Error::Stream {
         stream: STREAM,
         action: "make it",
-        source,
-    };
-    // How many servers the cluster has is not told to a client; asking for the copies is the way to find out.
-    let replicas = match connection.jetstream.create_stream(wanted(REPLICAS)).await {
-        Ok(stream) => stream.cached_info().config.num_replicas,
-        Err(error) if lacks_servers(&error.kind()) => {
-            let created = connection.jetstream.create_stream(wanted(1)).await;
-            created
-                .map_err(|error| failed(Box::new(error)))?
-                .cached_info()
-                .config
-                .num_replicas
-        }
-        Err(error) => return Err(failed(Box::new(error))),
-    };
-    Ok(StreamReport {
-        created: true,
-        replicas,
-        sync_interval: SyncInterval::Unknown,
-    })
+        source: Box::new(error),
+    })?;
+    let replicas = stream.cached_info().config.num_replicas;
+    info!(stream = STREAM, replicas, "made the stream");
+    Ok(())
 }
 
 fn lacks_servers(kind: &CreateStreamErrorKind) -> bool {
@@ -120,7 +89,7 @@ fn lacks_servers(kind: &CreateStreamErrorKind) -> bool {
 
 /// Changes only what differs, and nothing that an administrator may have set on purpose, like more copies. A smaller limit would delete
 /// messages, so each limit stays what it is.
-async fn adjust(connection: &Connection, info: &Info) -> Result<StreamReport> {
+async fn adjust(connection: &Connection, info: &Info) -> Result<()> {
     let found = &info.config;
     let mut config = found.clone();
     let wanted = wanted(found.num_replicas);
@@ -135,19 +104,14 @@ async fn adjust(connection: &Connection, info: &Info) -> Result<StreamReport> {
             source: Box::new(error),
         })?;
     }
-    let mut replicas = found.num_replicas;
-    if replicas < REPLICAS {
+    if found.num_replicas < REPLICAS {
         // A cluster that has grown since takes the further copies; any other refuses, and that is well.
         config.num_replicas = REPLICAS;
         match connection.jetstream.update_stream(&config).await {
-            Ok(_) => replicas = REPLICAS,
+            Ok(_) => {}
             Err(error) if matches!(error.kind(), CreateStreamErrorKind::JetStream(_)) => {}
             Err(error) => warn!(%error, stream = STREAM, "could not ask for more copies"),
         }
     }
-    Ok(StreamReport {
-        created: false,
-        replicas,
-        sync_interval: SyncInterval::Unknown,
-    })
+    Ok(())
 }

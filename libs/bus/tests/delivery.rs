@@ -15,7 +15,7 @@ use std::time::Duration;
 use async_nats::header::NATS_MESSAGE_ID;
 use bloodraven_bus::{Inbox, InboxOptions, NatsBus, Presence, STREAM, ensure_stream, read_run};
 use bloodraven_messages::latest::{Message, encode};
-use bloodraven_ports::{Actor, Bus as _, Clock as _, Sign};
+use bloodraven_ports::{Actor, Bus as _, Clock as _, PresenceReply};
 use bloodraven_types::fact::Waiting;
 use bloodraven_types::{Fact, Phase, WaitReason};
 use common::{
@@ -51,11 +51,11 @@ async fn until_nothing_owed(connection: &bloodraven_bus::Connection, durable: &s
 async fn stream_and_consumer_read_back() {
     let lab = common::lab("bus-config").await;
     let (connection, _bus) = speaker(&lab).await;
-    let report = ensure_stream(&connection).await.unwrap();
-    assert_eq!((report.created, report.replicas), (false, 3));
+    ensure_stream(&connection).await.unwrap();
     let _inbox = Inbox::open(&connection, options("read-back")).await.unwrap();
     until_consumer(&connection, "read-back").await;
     let stream = connection.jetstream().get_stream(STREAM).await.unwrap();
+    assert_eq!(stream.cached_info().config.num_replicas, 3);
     let info = until_ok("the consumer is read", || stream.consumer_info("read-back")).await;
     let config = info.config;
     assert_eq!(config.ack_wait, Duration::from_secs(5));
@@ -393,11 +393,14 @@ async fn a_manager_that_is_not_ready_says_so() {
     let lab = common::lab("bus-signs").await;
     let (connection, bus) = speaker(&lab).await;
     let (group, clock) = (run_of("orders", 1).group, TestClock::new());
-    assert_eq!(bus.sign_of_life(Actor::TopologyManager(&group)).await, Sign::Absent);
+    assert_eq!(
+        bus.sign_of_life(Actor::TopologyManager(&group)).await,
+        PresenceReply::Absent
+    );
     let mut presence = Presence::of(&connection, Actor::TopologyManager(&group)).await.unwrap();
     let (_, sign) = tokio::join!(
         presence.answer(false, &clock),
         bus.sign_of_life(Actor::TopologyManager(&group))
     );
-    assert_eq!(sign, Sign::NotReady);
+    assert_eq!(sign, PresenceReply::NotReady);
 }

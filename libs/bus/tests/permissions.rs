@@ -11,7 +11,7 @@ use async_nats::{Event, ServerError};
 use bloodraven_bus::{BusOptions, Connection, Credentials, Inbox, InboxOptions, NatsBus, Presence, connect, read_run};
 use bloodraven_lab::{Lab, LabOptions};
 use bloodraven_messages::latest::{Message, PARTS, Part, Role, encode, nats_permissions};
-use bloodraven_ports::{Actor, Bus as _, Password, Sign};
+use bloodraven_ports::{Actor, Bus as _, Password, PresenceReply};
 use bloodraven_types::fact::Waiting;
 use bloodraven_types::{Fact, Timestamp, WaitReason};
 use tokio::sync::mpsc;
@@ -166,7 +166,7 @@ async fn nobody_can_speak_for_another() {
         // The servers tell each other of a subscription in their own time.
         while !matches!(
             bus.sign_of_life(Actor::TopologyManager(&group)).await,
-            Sign::Ready(Some(_))
+            PresenceReply::Ready(Some(_))
         ) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

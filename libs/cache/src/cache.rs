@@ -60,11 +60,6 @@ impl Cache for RedisCache {
         }
     }
 
-    async fn ping(&self, at: &CacheAddress) -> Result<(), CacheError> {
-        let mut connection = self.connections.open(at).await?;
-        connection.ask(&cmd("PING"), "PING").await.map(drop)
-    }
-
     async fn take_over(&self, takeover: &CacheTakeover) -> Result<CacheTaken, TakeoverError> {
         takeover::take_over(&self.connections, takeover).await
     }

@@ -24,6 +24,12 @@ pub fn received(observation: &ServerObservation) -> String {
     all.to_string()
 }
 
+/// Everything that a server has executed or received; nothing when a set cannot be parsed.
+pub fn executed_or_received(server: &ServerObservation) -> Option<GtidSet> {
+    let executed = server.gtid_executed.parse::<GtidSet>().ok()?;
+    Some(executed.union(&received(server).parse().ok()?))
+}
+
 /// Whether everything that was received is applied, as far as that can be read.
 pub fn applied_all(server: &ServerObservation) -> bool {
     let sets = (

@@ -301,7 +301,7 @@ fn writable_state(target: &ServerObservation, executed: &GtidSet, bound: Bound<'
 
 /// Why the gate stays shut.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GateShut {
+pub struct GateRefusal {
     /// Why.
     pub reason: Reason,
     /// What exactly.
@@ -314,7 +314,7 @@ pub struct GateShut {
     pub after_a_write: Option<Reason>,
 }
 
-impl GateShut {
+impl GateRefusal {
     /// The reason, given whether the target may have been written to.
     pub fn reason_when(&self, may_have_written: bool) -> Reason {
         self.after_a_write.filter(|_| may_have_written).unwrap_or(self.reason)
@@ -333,10 +333,10 @@ pub fn gate(
     bound: Bound<'_>,
     target: &ServerObservation,
     answers: &Answers,
-) -> Result<Peers, GateShut> {
+) -> Result<Peers, GateRefusal> {
     let (source_site, target_site) = sites;
     promotable(group, target_site)?;
-    let shut = |reason, detail: String| GateShut {
+    let shut = |reason, detail: String| GateRefusal {
         reason,
         detail,
         ambiguous_sites: Vec::new(),
@@ -362,7 +362,7 @@ pub fn gate(
     if let Some((site, error)) = peers.unreadable.first() {
         let detail = format!("site \"{site}\" does not answer: {error}");
         let ambiguous_sites = peers.unreadable.iter().map(|(site, _)| site.clone()).collect();
-        return Err(GateShut {
+        return Err(GateRefusal {
             ambiguous_sites,
             transient: true,
             ..shut(Reason::PeerUnreadable, detail)
@@ -371,9 +371,9 @@ pub fn gate(
     Ok(peers)
 }
 
-fn foreign_writers(sites: Vec<SiteName>) -> GateShut {
+fn foreign_writers(sites: Vec<SiteName>) -> GateRefusal {
     let names = sites.iter().map(SiteName::as_str).collect::<Vec<_>>().join(", ");
-    GateShut {
+    GateRefusal {
         reason: Reason::ForeignWritable,
         detail: format!("another site answers writable: {names}"),
         ambiguous_sites: sites,
@@ -393,7 +393,7 @@ pub fn alone(
     (source, target): (&SiteName, &SiteName),
     bound: Bound<'_>,
     answers: &Answers,
-) -> Result<Vec<SiteName>, GateShut> {
+) -> Result<Vec<SiteName>, GateRefusal> {
     let mut silent = Vec::new();
     match source_holds(source, bound, answers) {
         Ok(()) => {}
@@ -413,10 +413,10 @@ pub fn alone(
 ///
 /// # Errors
 /// When it is no PrimaryCandidate any more.
-pub fn promotable(group: &Group, target: &SiteName) -> Result<(), GateShut> {
+pub fn promotable(group: &Group, target: &SiteName) -> Result<(), GateRefusal> {
     match group.site(target).map(|site| site.role) {
         Some(SiteRole::PrimaryCandidate) => Ok(()),
-        Some(SiteRole::DisasterRecovery | SiteRole::ReadOnly) | None => Err(GateShut {
+        Some(SiteRole::DisasterRecovery | SiteRole::ReadOnly) | None => Err(GateRefusal {
             reason: Reason::TargetNotPromotable,
             detail: format!("site \"{target}\" is no PrimaryCandidate in the current spec"),
             ambiguous_sites: Vec::new(),
@@ -426,8 +426,8 @@ pub fn promotable(group: &Group, target: &SiteName) -> Result<(), GateShut> {
     }
 }
 
-fn source_holds(site: &SiteName, bound: Bound<'_>, answers: &Answers) -> Result<(), GateShut> {
-    let shut = |reason, detail: String, transient| GateShut {
+fn source_holds(site: &SiteName, bound: Bound<'_>, answers: &Answers) -> Result<(), GateRefusal> {
+    let shut = |reason, detail: String, transient| GateRefusal {
         reason,
         detail,
         ambiguous_sites: vec![site.clone()],
@@ -484,7 +484,7 @@ fn source_holds(site: &SiteName, bound: Bound<'_>, answers: &Answers) -> Result<
         past.count()
     );
     // Before the write its fence was lifted and set again; after it there were two writers (reference, "Outcomes and reasons").
-    Err(GateShut {
+    Err(GateRefusal {
         after_a_write: Some(Reason::ForeignWritable),
         ..shut(Reason::AuthorityChanged, detail, false)
     })

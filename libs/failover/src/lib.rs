@@ -11,6 +11,7 @@
 
 mod answers;
 pub mod automation_hold;
+pub mod blocker_wait;
 pub mod cache_topology;
 pub mod channel_tls;
 pub mod claim;
@@ -28,7 +29,6 @@ pub mod lag;
 pub mod leadership;
 pub mod lease;
 pub mod outage;
-pub mod patience;
 pub mod planned;
 pub mod preflight;
 pub mod reclone;

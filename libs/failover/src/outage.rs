@@ -8,7 +8,7 @@ use bloodraven_types::{EmergencyFailover, Outcome};
 
 /// The times of a planned failover that its users feel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Spans {
+pub struct OutageTimes {
     /// From the fence's intent to its proof: whatever held it up is in here. Writes go on meanwhile.
     pub fence: Option<Duration>,
     /// From the fence until a site took writes again, where the run knows that one does.
@@ -16,12 +16,12 @@ pub struct Spans {
 }
 
 /// The times of a run that has ended.
-pub fn of_planned(run: &PlannedFailover) -> Spans {
+pub fn of_planned(run: &PlannedFailover) -> OutageTimes {
     let (Some(fence), Some(result)) = (&run.fence, &run.result) else {
-        return Spans::default();
+        return OutageTimes::default();
     };
     let Some(fenced) = fence.apply_time else {
-        return Spans::default();
+        return OutageTimes::default();
     };
     let again = match result.outcome {
         Outcome::Succeeded => run.promotion.as_ref().and_then(|promotion| promotion.confirmation_time),
@@ -32,7 +32,7 @@ pub fn of_planned(run: &PlannedFailover) -> Spans {
         | Outcome::PromotedUnconfirmed
         | Outcome::ManualRecoveryRequired => None,
     };
-    Spans {
+    OutageTimes {
         fence: Some(fenced.since(fence.intent_time)),
         outage: again.map(|again| again.since(fenced)),
     }

@@ -18,8 +18,6 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct ConnectOptions {
     /// A kubeconfig file; without it `KUBECONFIG`, `~/.kube/config` and the pod's service account are tried in this order.
     pub kubeconfig: Option<PathBuf>,
-    /// A context of that file, or of the usual files; without it the current one.
-    pub context: Option<String>,
     /// Which program asks, for the API server's audit log: `bloodraven-` and this.
     pub program: &'static str,
 }
@@ -36,9 +34,6 @@ pub enum ConnectError {
         #[source]
         source: KubeconfigError,
     },
-    /// A context was named and the usual kubeconfig files do not have it.
-    #[error("the context cannot be used")]
-    Context(#[from] KubeconfigError),
     /// No file was named and none of the usual places has a configuration.
     #[error(
         "no cluster is configured; name a kubeconfig file by --kubeconfig or KUBECONFIG, or run in a pod with a service account"
@@ -60,13 +55,8 @@ pub enum ConnectError {
 /// # Errors
 /// When the configuration is absent, unreadable or makes no client.
 pub async fn connect(options: &ConnectOptions) -> Result<Client, ConnectError> {
-    let chosen = KubeConfigOptions {
-        context: options.context.clone(),
-        ..KubeConfigOptions::default()
-    };
     let mut config = match &options.kubeconfig {
-        Some(path) => from_file(path, &chosen).await?,
-        None if chosen.context.is_some() => Config::from_kubeconfig(&chosen).await?,
+        Some(path) => from_file(path).await?,
         None => Config::infer().await?,
     };
     // A silent second attempt would turn a refused write into one of unknown result (PF-DUR-02).
@@ -100,13 +90,15 @@ fn hint(version: &str) -> Option<String> {
     })
 }
 
-async fn from_file(path: &Path, chosen: &KubeConfigOptions) -> Result<Config, ConnectError> {
+async fn from_file(path: &Path) -> Result<Config, ConnectError> {
     let failed = |source| ConnectError::Kubeconfig {
         path: path.to_owned(),
         source,
     };
     let file = Kubeconfig::read_from(path).map_err(failed)?;
-    Config::from_custom_kubeconfig(file, chosen).await.map_err(failed)
+    Config::from_custom_kubeconfig(file, &KubeConfigOptions::default())
+        .await
+        .map_err(failed)
 }
 
 #[cfg(test)]

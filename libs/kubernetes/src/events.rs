@@ -53,7 +53,7 @@ enum Item {
 
 /// What makes two Events the same.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Same {
+struct EventKey {
     uid: ObjectUid,
     reason: EventReason,
     note: String,
@@ -62,7 +62,7 @@ struct Same {
 struct Emitted {
     key: GroupKey,
     resource_version: String,
-    same: Same,
+    same: EventKey,
     at: Timestamp,
     due: Instant,
 }
@@ -86,7 +86,7 @@ enum Step {
 /// The Events of the last minute.
 #[derive(Default)]
 struct Memory {
-    sent: HashMap<Same, Sent>,
+    sent: HashMap<EventKey, Sent>,
 }
 
 struct Worker<C> {
@@ -121,7 +121,7 @@ impl EventSink {
         let emitted = Emitted {
             key: group.key.clone(),
             resource_version: group.resource_version.to_string(),
-            same: Same {
+            same: EventKey {
                 uid: group.uid.clone(),
                 reason,
                 note: note(reason, message),
@@ -188,7 +188,7 @@ impl<C: Clock> Worker<C> {
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("no answer within {SEND_TIMEOUT:?}"),
         };
-        let Same { reason, note, .. } = emitted.same;
+        let EventKey { reason, note, .. } = emitted.same;
         tracing::warn!(group = %emitted.key, %reason, note, problem, "Event could not be sent");
     }
 
@@ -234,7 +234,7 @@ impl<C: Clock> Worker<C> {
 }
 
 impl Memory {
-    fn step(&mut self, same: &Same, now: Duration) -> Step {
+    fn step(&mut self, same: &EventKey, now: Duration) -> Step {
         self.sent.retain(|_, sent| now.saturating_sub(sent.last) < WINDOW);
         match self.sent.get(same) {
             Some(sent) => Step::Count(sent.name.clone(), sent.count.saturating_add(1)),
@@ -242,7 +242,7 @@ impl Memory {
         }
     }
 
-    fn sent(&mut self, same: Same, name: String, count: i32, now: Duration) {
+    fn sent(&mut self, same: EventKey, name: String, count: i32, now: Duration) {
         if self.sent.len() < REMEMBERED || self.sent.contains_key(&same) {
             self.sent.insert(same, Sent { name, count, last: now });
         }
@@ -268,8 +268,8 @@ fn shortened(text: &str, bytes: usize) -> &str {
 mod tests {
     use super::*;
 
-    fn same(note: &str) -> Same {
-        Same {
+    fn same(note: &str) -> EventKey {
+        EventKey {
             uid: ObjectUid::new("u-1"),
             reason: EventReason::PlannedFailoverRejected,
             note: note.to_owned(),

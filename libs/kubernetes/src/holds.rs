@@ -13,6 +13,7 @@ use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client};
 
 use crate::failure::Failure;
+use crate::requests::within;
 use crate::watch::{Pause, WATCH_SECONDS};
 
 /// How long the end of a hold may take; it is tried again.
@@ -23,14 +24,12 @@ const END_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct KubernetesHolds(Client);
 
 /// The holds of one group, from the API server's quorum read.
-pub(crate) async fn list(client: &Client, key: &GroupKey, within: Duration) -> Result<Vec<DeploymentHold>, Failure> {
+pub(crate) async fn list(client: &Client, key: &GroupKey, limit: Duration) -> Result<Vec<DeploymentHold>, Failure> {
     let api: Api<Lease> = Api::namespaced(client.clone(), &key.namespace);
     let selector = format!("{HOLD_KIND_LABEL}={HOLD_KIND},{GROUP_LABEL}={}", key.name);
     let params = ListParams::default().labels(&selector);
-    match tokio::time::timeout(within, api.list(&params)).await {
-        Ok(answer) => Ok(answer?.items.iter().filter_map(read_hold).collect()),
-        Err(_) => Err(Failure::timed_out(within)),
-    }
+    let found = within(limit, api.list(&params)).await?;
+    Ok(found.items.iter().filter_map(read_hold).collect())
 }
 
 impl KubernetesHolds {
@@ -50,10 +49,8 @@ impl HoldStore for KubernetesHolds {
             }),
             ..DeleteParams::default()
         };
-        let failure = match tokio::time::timeout(END_TIMEOUT, api.delete(&hold.name, &params)).await {
-            Ok(Ok(_)) => return Ok(true),
-            Ok(Err(error)) => Failure::from(error),
-            Err(_) => Failure::timed_out(END_TIMEOUT),
+        let Err(failure) = within(END_TIMEOUT, api.delete(&hold.name, &params)).await else {
+            return Ok(true);
         };
         if failure.is_absent(&hold.name) {
             return Ok(false);

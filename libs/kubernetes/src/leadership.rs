@@ -13,7 +13,7 @@ use bloodraven_types::{
 use futures::{Stream, StreamExt};
 use http::Method;
 use k8s_openapi::api::coordination::v1::Lease;
-use kube::api::{GetParams, Patch, PatchParams, PostParams};
+use kube::api::{GetParams, Patch};
 use kube::client::Body;
 use kube::core::Request;
 use kube::runtime::WatchStreamExt;
@@ -21,8 +21,8 @@ use kube::runtime::watcher::{self, watcher};
 use kube::{Api, Client};
 use serde_json::{Value, json};
 
-use crate::CONTROLLER;
 use crate::failure::Failure;
+use crate::requests::{Built, patch_params, post_params, within};
 use crate::watch::{Pause, WATCH_SECONDS};
 
 /// The run of the machine that the leader's process belongs to.
@@ -77,15 +77,9 @@ impl KubernetesLeaders {
         ))
     }
 
-    async fn send(
-        &self,
-        request: Result<http::Request<Vec<u8>>, kube::core::request::Error>,
-    ) -> Result<Value, Failure> {
+    async fn send(&self, request: Built) -> Result<Value, Failure> {
         let request = request.map_err(kube::Error::BuildRequest)?;
-        match tokio::time::timeout(self.timeout, self.client.request(request)).await {
-            Ok(answer) => Ok(answer?),
-            Err(_) => Err(Failure::timed_out(self.timeout)),
-        }
+        within(self.timeout, self.client.request(request)).await
     }
 
     fn failed(&self, detail: impl ToString) -> LeaderError {
@@ -161,19 +155,9 @@ impl LeaderStore for KubernetesLeaders {
         content: &LeaderContent,
     ) -> Result<LeaderLease, LeaderError> {
         let body = self.body(over, content);
-        let field_manager = Some(CONTROLLER.to_owned());
-        let request = if over.is_some() {
-            let params = PatchParams {
-                field_manager,
-                ..PatchParams::default()
-            };
-            self.requests().patch(&self.name, &params, &Patch::Merge(&body))
-        } else {
-            let params = PostParams {
-                field_manager,
-                ..PostParams::default()
-            };
-            self.requests().create(&params, body.to_string().into_bytes())
+        let request = match over {
+            Some(_) => self.requests().patch(&self.name, &patch_params(), &Patch::Merge(&body)),
+            None => self.requests().create(&post_params(), body.to_string().into_bytes()),
         };
         match self.send(request).await {
             Ok(object) => self.read(&object),

@@ -13,12 +13,12 @@ use bloodraven_types::{
     SiteName, Timestamp, WriteLease,
 };
 use kube::Client;
-use kube::api::{GetParams, Patch, PatchParams, PostParams};
+use kube::api::{GetParams, Patch};
 use kube::core::Request;
 use serde_json::{Value, json};
 
-use crate::CONTROLLER;
 use crate::failure::Failure;
+use crate::requests::{Built, patch_params, post_params, with_timeout, within};
 
 /// In which state the lease is.
 const STATE: &str = "bloodraven.shipstream.io/write-lease";
@@ -52,21 +52,8 @@ impl KubernetesLeases {
         format!("mysql-{}-writer", group.name)
     }
 
-    async fn send(
-        &self,
-        request: Result<http::Request<Vec<u8>>, kube::core::request::Error>,
-    ) -> Result<Value, Failure> {
-        let mut request = request.map_err(kube::Error::BuildRequest)?;
-        // Asks the server to give up when we do, so that a late commit is unlikely.
-        let uri = request.uri().to_string();
-        let separator = if uri.contains('?') { '&' } else { '?' };
-        if let Ok(bounded) = format!("{uri}{separator}timeout={}ms", self.timeout.as_millis()).parse() {
-            *request.uri_mut() = bounded;
-        }
-        match tokio::time::timeout(self.timeout, self.client.request(request)).await {
-            Ok(answer) => Ok(answer?),
-            Err(_) => Err(Failure::timed_out(self.timeout)),
-        }
+    async fn send(&self, request: Built) -> Result<Value, Failure> {
+        within(self.timeout, self.client.request(with_timeout(request, self.timeout)?)).await
     }
 
     async fn put(
@@ -82,18 +69,13 @@ impl KubernetesLeases {
         let requests = Request::new(path(group));
         let request = match over {
             Some(_) => {
-                let params = PatchParams {
-                    field_manager: Some(CONTROLLER.to_owned()),
-                    dry_run,
-                    ..PatchParams::default()
-                };
+                let mut params = patch_params();
+                params.dry_run = dry_run;
                 requests.patch(&name, &params, &Patch::Merge(&body))
             }
             None => {
-                let params = PostParams {
-                    field_manager: Some(CONTROLLER.to_owned()),
-                    dry_run,
-                };
+                let mut params = post_params();
+                params.dry_run = dry_run;
                 requests.create(&params, body.to_string().into_bytes())
             }
         };

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use bloodraven_types::{Group, GroupKey, SiteName, SiteSpec};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1;
-use kube::api::{ListParams, PartialObjectMeta, Patch, PatchParams};
+use kube::api::{ListParams, PartialObjectMeta, Patch};
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
-use crate::CONTROLLER;
 use crate::failure::Failure;
+use crate::requests::{patch_params, within};
 
 /// The label of a pod's site.
 const SITE: &str = "shipstream.io/site";
@@ -235,10 +235,7 @@ pub(crate) fn value<'a>(pod: &'a Pod, label: &str) -> Option<&'a str> {
 
 /// The answer, or that there is none in time.
 pub(crate) async fn bounded<T>(answer: impl Future<Output = Result<T, kube::Error>>) -> Result<T, Failure> {
-    match tokio::time::timeout(REQUEST_TIMEOUT, answer).await {
-        Ok(answer) => Ok(answer?),
-        Err(_) => Err(Failure::timed_out(REQUEST_TIMEOUT)),
-    }
+    within(REQUEST_TIMEOUT, answer).await
 }
 
 /// Changes all labels of one pod at once. A pod that is gone needs none.
@@ -246,11 +243,7 @@ async fn label(api: &Api<Pod>, pod: &Pod, labels: &Labels) -> Result<bool, Strin
     let name = pod.name_any();
     // The uid: a pod that took over the name in between has not been looked at.
     let patch = json!({ "metadata": { "uid": pod.uid(), "labels": labels } });
-    let params = PatchParams {
-        field_manager: Some(CONTROLLER.to_owned()),
-        ..PatchParams::default()
-    };
-    match bounded(api.patch(&name, &params, &Patch::Merge(&patch))).await {
+    match bounded(api.patch(&name, &patch_params(), &Patch::Merge(&patch))).await {
         Ok(_) => Ok(true),
         Err(failure) if failure.is_absent(&name) => Ok(false),
         Err(failure) => Err(format!("pod {name}: {failure}")),

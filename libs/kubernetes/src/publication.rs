@@ -6,7 +6,7 @@ use bloodraven_crd::{API_GROUP, API_VERSION, KIND};
 use bloodraven_ports::{DnsKeys, PodLabels, PodRole, Publication, PublicationError, StillStands, client_address};
 use bloodraven_types::group::DnsUpdateSpec;
 use bloodraven_types::{Group, SiteName};
-use kube::api::{ApiResource, DynamicObject, Patch, PatchParams, PostParams};
+use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
 use kube::core::GroupVersionKind;
 use kube::{Api, Client, ResourceExt};
 use secrecy::SecretString;
@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use crate::CONTROLLER;
 use crate::failure::Failure;
 use crate::pods::{self, KnownPods, Labels, Pod, Pods, bounded};
+use crate::requests::post_params;
 use crate::secrets::read_secret;
 
 /// The label that Services select by.
@@ -113,13 +114,9 @@ impl DnsKeys for KubernetesPublication {
 /// Writes the endpoint over the version that was seen, or makes it where there was none.
 async fn write_endpoint(api: &Api<DynamicObject>, over: Option<&DynamicObject>, object: &Value) -> Result<(), Failure> {
     let Some(over) = over else {
-        let params = PostParams {
-            field_manager: Some(CONTROLLER.to_owned()),
-            ..PostParams::default()
-        };
         let object =
             serde_json::from_value(object.clone()).map_err(|error| Failure::from(kube::Error::SerdeError(error)))?;
-        return bounded(api.create(&params, &object)).await.map(drop);
+        return bounded(api.create(&post_params(), &object)).await.map(drop);
     };
     let mut object = object.clone();
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {

@@ -15,13 +15,13 @@ use bloodraven_ports::{NodeTaints, PublicationError, TaintAction, TaintChange, T
 use bloodraven_types::{Group, GroupKey, SiteName};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
-use kube::api::{ApiResource, DynamicObject, ListParams, Patch, PatchParams};
+use kube::api::{ApiResource, DynamicObject, ListParams, Patch};
 use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 
-use crate::CONTROLLER;
 use crate::failure::Failure;
 use crate::pods::{bounded, written};
+use crate::requests::patch_params;
 
 /// What the key of a group's taint begins with.
 const KEY: &str = "shipstream.io/db-readonly-";
@@ -136,15 +136,11 @@ impl KubernetesTaints {
         wish: DesiredTaint,
     ) -> Result<Option<TaintChange>, String> {
         let name = node.name_any();
-        let params = PatchParams {
-            field_manager: Some(CONTROLLER.to_owned()),
-            ..PatchParams::default()
-        };
         for _ in 0..ATTEMPTS {
             let Some((patch, change)) = patch(group, &node, &wish) else {
                 return Ok(None);
             };
-            match bounded(self.nodes().patch(&name, &params, &Patch::Merge(&patch))).await {
+            match bounded(self.nodes().patch(&name, &patch_params(), &Patch::Merge(&patch))).await {
                 Ok(_) => return Ok(change),
                 Err(failure) if failure.is_absent(&name) => return Ok(None),
                 Err(failure) if failure.is_conflict() => {}

@@ -71,7 +71,6 @@ impl Server {
         std::fs::write(&kubeconfig, text.to_string()).unwrap();
         let options = ConnectOptions {
             kubeconfig: Some(kubeconfig),
-            context: None,
             program: "test",
         };
         let client = connect(&options).await.unwrap();

@@ -65,7 +65,9 @@ pub use manifests::{AccountName, apply as apply_manifests};
 pub use options::{CacheProgram, DRAGONFLY_VARIABLE, LabOptions, SiteOptions, SiteRole};
 pub use process::{ProcessName, ProcessState};
 pub use proxy::{SITE_LABEL, ServiceProxy};
-pub use servers::kube::{client as kube_client, is_ready as kube_is_ready};
+pub use servers::kube::{
+    client as kube_client, is_ready as kube_is_ready, make_certificates as make_kube_certificates,
+};
 pub use servers::mysql_setup::{LocalServer, Source};
 pub use state::{Account, Credentials, KnotNode, KubeNode, MysqlNode, NatsNode, ValkeyNode};
 pub use status::{LabStatus, ProcessStatus};

@@ -21,9 +21,6 @@ pub struct MysqlOptions {
     pub connect_timeout: Duration,
     /// How long a statement may take before it is killed.
     pub statement_timeout: Duration,
-    /// Users besides [`MysqlOptions::user`] and [`MysqlOptions::replication_user`] whose sessions are not an application's:
-    /// the sidecars', monitoring and backup.
-    pub controllers: Vec<String>,
     /// The connection attribute `program_name`.
     pub program_name: String,
     /// Encryption of our own connections.
@@ -92,7 +89,7 @@ impl Default for ReplicationTls {
 }
 
 impl MysqlOptions {
-    /// Options for the two accounts, all else as by default: 2 s to connect, 5 s for a statement, no other controllers, every host.
+    /// Options for the two accounts, all else as by default: 2 s to connect, 5 s for a statement, every host.
     pub fn new(
         user: impl Into<String>,
         password: Password,
@@ -106,7 +103,6 @@ impl MysqlOptions {
             replication_password,
             connect_timeout: Duration::from_secs(2),
             statement_timeout: Duration::from_secs(5),
-            controllers: Vec::new(),
             program_name: "bloodraven".to_owned(),
             tls: ClientTls::default(),
             replication_tls: ReplicationTls::default(),

@@ -6,7 +6,6 @@ use bloodraven_ports::DatabaseError;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, ServerError};
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinHandle;
 
 use crate::connector::Connector;
 use crate::error_text::error_text;
@@ -45,11 +44,11 @@ enum Ending {
 
 impl Worker {
     /// Begins to serve requests, in a task of its own.
-    pub(crate) fn spawn(self, requests: mpsc::Receiver<Request>) -> JoinHandle<()> {
-        tokio::spawn(self.serve(requests))
+    pub(crate) fn spawn(self, requests: mpsc::Receiver<Request>) {
+        tokio::spawn(self.serve(requests));
     }
 
-    /// Serves requests until the session is closed, dropped, or of no further use.
+    /// Serves requests until the session is dropped, or of no further use.
     async fn serve(mut self, mut requests: mpsc::Receiver<Request>) {
         while let Some(request) = requests.recv().await {
             let Request {

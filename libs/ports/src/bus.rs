@@ -5,7 +5,7 @@ use std::future::Future;
 use bloodraven_types::run::RunRef;
 use bloodraven_types::{Command, Fact, Group};
 
-use crate::presence::{Actor, Sign};
+use crate::presence::{Actor, PresenceReply};
 
 /// Why nothing was handed to the bus. Never a reason to stop: the record re-derives what was to be said.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +33,7 @@ pub trait Bus: Clone + Send + Sync + 'static {
     -> impl Future<Output = Result<(), BusError>> + Send;
 
     /// Asks whether an actor answers right now. It takes half a second at most.
-    fn sign_of_life(&self, of: Actor<'_>) -> impl Future<Output = Sign> + Send;
+    fn sign_of_life(&self, of: Actor<'_>) -> impl Future<Output = PresenceReply> + Send;
 
     /// Announces the record that was just committed.
     fn announce(&self, group: &Group) -> impl Future<Output = Result<(), BusError>> + Send;

@@ -114,9 +114,6 @@ pub trait Cache: Clone + Send + Sync + 'static {
     /// Everything a decision needs of a server, read now.
     fn observe(&self, at: &CacheAddress) -> impl Future<Output = Result<CacheObservation, CacheError>> + Send;
 
-    /// Whether the server answers at all. It is the one look that does not wait for a takeover under way.
-    fn ping(&self, at: &CacheAddress) -> impl Future<Output = Result<(), CacheError>> + Send;
-
     /// Asks once for the takeover, waits for the answer and reads the target's role back. A target that leads already is
     /// not asked: its `+OK` would prove nothing.
     fn take_over(&self, takeover: &CacheTakeover) -> impl Future<Output = Result<CacheTaken, TakeoverError>> + Send;
@@ -165,16 +162,6 @@ impl fmt::Display for CacheAddress {
             write!(f, "{} ([{}]:{})", self.site, self.host, self.port)
         } else {
             write!(f, "{} ({}:{})", self.site, self.host, self.port)
-        }
-    }
-}
-
-impl CacheError {
-    /// Whether no process listens there any more.
-    pub const fn is_gone(&self) -> bool {
-        match self {
-            Self::Gone { .. } => true,
-            Self::Silent { .. } | Self::Loading { .. } | Self::Refused { .. } | Self::Malformed { .. } => false,
         }
     }
 }

@@ -291,9 +291,6 @@ pub trait DatabaseSession: Send + 'static {
 
     /// `offline_mode=OFF`: lets applications and replicas in again.
     fn let_in(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
-    /// Closes the session in an orderly way.
-    fn close(self) -> impl Future<Output = ()> + Send;
 }
 
 impl ServerAddress {
@@ -330,19 +327,6 @@ impl fmt::Display for ServerAddress {
 impl DatabaseError {
     /// What stands for the statement where the server has refused the login.
     pub const LOGIN: &'static str = "(connect)";
-
-    /// The site concerned.
-    pub const fn site(&self) -> &SiteName {
-        match self {
-            Self::Unreachable { site, .. }
-            | Self::Refused { site, .. }
-            | Self::Killed { site, .. }
-            | Self::Unsettled { site, .. }
-            | Self::AuthorityHeld { site, .. }
-            | Self::Unsupported { site, .. }
-            | Self::Malformed { site, .. } => site,
-        }
-    }
 
     /// Whether the server gave no answer at all, so that the error counts towards a loss window.
     pub const fn is_no_answer(&self) -> bool {

@@ -68,37 +68,6 @@ pub trait LeaseStore: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), LeaseError>> + Send;
 }
 
-/// Where no sidecars are known: none is asked, and none answers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct NoSidecars;
-
-impl Sidecars for NoSidecars {
-    async fn promise(
-        &self,
-        _: &GroupKey,
-        site: &SiteSpec,
-        _: LeaseEpoch,
-        _: LeaseDuration,
-    ) -> Result<Promise, SidecarError> {
-        Err(unknown(site))
-    }
-
-    async fn consent(&self, _: &GroupKey, site: &SiteSpec, _: LeaseEpoch) -> Result<Consented, SidecarError> {
-        Err(unknown(site))
-    }
-
-    async fn status(&self, _: &GroupKey, site: &SiteSpec) -> Result<SidecarStatus, SidecarError> {
-        Err(unknown(site))
-    }
-}
-
-fn unknown(site: &SiteSpec) -> SidecarError {
-    SidecarError::NoAnswer {
-        site: site.name.clone(),
-        detail: "sidecars are not asked here".to_owned(),
-    }
-}
-
 /// Why a sidecar gave no answer that helps.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SidecarError {

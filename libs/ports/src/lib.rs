@@ -33,10 +33,10 @@ pub use database::{
     ApplicationSession, AuthorityTaken, Database, DatabaseError, DatabaseSession, ReplicationSource, ServerAddress,
 };
 pub use leadership::{LeaderError, LeaderStore, Leadership};
-pub use lease::{CERTIFICATE_END_TOLD_FROM, LeaseError, LeaseStore, NoSidecars, SidecarError, Sidecars};
+pub use lease::{CERTIFICATE_END_TOLD_FROM, LeaseError, LeaseStore, SidecarError, Sidecars};
 pub use local::{LocalDatabase, LocalError, LocalLook, SemiSyncWaits};
 pub use password::Password;
-pub use presence::{Actor, Sign};
+pub use presence::{Actor, PresenceReply};
 pub use publication::{
     CacheLabels, CachePublication, DnsKeys, NodeTaints, PodLabels, PodRole, Publication, PublicationError, StillStands,
     TaintAction, TaintChange, TaintOutcome, client_address, stands,

@@ -13,7 +13,7 @@ pub enum Actor<'a> {
 
 /// What came back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sign {
+pub enum PresenceReply {
     /// It is there and can do its work. An older release does not say what its clock shows.
     Ready(Option<Timestamp>),
     /// It is there and cannot yet.

@@ -5,16 +5,16 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
-use bloodraven_ports::{Actor, Bus, BusError, Sign};
+use bloodraven_ports::{Actor, Bus, BusError, PresenceReply};
 use bloodraven_types::{Command, Fact, Group, RunRef};
 
+use crate::bus_state::Mailbox;
 use crate::journal::Event;
 use crate::mutant::Mutant;
 use crate::network::Node;
-use crate::post::Mailbox;
 use crate::world::{World, WorldState};
 
-pub use crate::post::{Body, BusFaults, Hears, Message, Post};
+pub use crate::bus_state::{Body, BusFaults, BusState, Message, Subscription};
 
 /// When a message that its listener took with it comes again.
 const REDELIVERY: Duration = Duration::from_millis(100);
@@ -37,7 +37,7 @@ impl World {
     }
 
     /// A new listener: it hears what is said from now on.
-    pub fn listen(&self, hears: Hears) -> Inbox {
+    pub fn listen(&self, hears: Subscription) -> Inbox {
         let mut state = self.state();
         state.post.boxes.push(Mailbox {
             hears,
@@ -181,7 +181,7 @@ impl Bus for SimBus {
             state.ordered(&command);
         }
         self.say(
-            || Event::Ordered {
+            || Event::Commanded {
                 about: about.clone(),
                 attempt,
                 command: command.clone(),
@@ -195,16 +195,16 @@ impl Bus for SimBus {
         Ok(())
     }
 
-    async fn sign_of_life(&self, of: Actor<'_>) -> Sign {
+    async fn sign_of_life(&self, of: Actor<'_>) -> PresenceReply {
         let name = match of {
             Actor::Binary(name) => name,
             Actor::TopologyManager(_) => "topology-manager",
         };
         let state = self.0.state();
         if state.post.silent.contains(name) {
-            Sign::Absent
+            PresenceReply::Absent
         } else {
-            Sign::Ready(Some(state.wall_clock_of(name)))
+            PresenceReply::Ready(Some(state.wall_clock_of(name)))
         }
     }
 

@@ -267,10 +267,6 @@ impl Cache for SimCaches {
         }
     }
 
-    async fn ping(&self, at: &CacheAddress) -> Result<(), CacheError> {
-        self.reach(at).await
-    }
-
     async fn take_over(&self, takeover: &CacheTakeover) -> Result<CacheTaken, TakeoverError> {
         let mutant = self.world.state().mutant;
         let mut asked = takeover.clone();

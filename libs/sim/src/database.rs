@@ -525,6 +525,4 @@ impl DatabaseSession for SimSession {
     async fn let_in(&mut self) -> Result<(), DatabaseError> {
         self.done(Statement::LetIn).await
     }
-
-    async fn close(self) {}
 }

@@ -62,7 +62,7 @@ pub enum Event {
     /// A fact was told.
     Told(RunRef, Fact),
     /// A command was given.
-    Ordered {
+    Commanded {
         /// What it speaks of.
         about: RunRef,
         /// Which time it is given.

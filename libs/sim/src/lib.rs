@@ -12,6 +12,7 @@
 mod acknowledgement;
 pub mod api;
 pub mod bus;
+mod bus_state;
 mod by_hand;
 pub mod cache;
 mod cache_servers;
@@ -30,7 +31,6 @@ pub mod lease;
 pub mod mutant;
 pub mod mysqld;
 pub mod network;
-mod post;
 pub mod processes;
 pub mod publication;
 mod published;

@@ -6,9 +6,9 @@ use bloodraven_ports::StoreError;
 use bloodraven_types::{Group, GroupStatus, ObjectUid, annotation};
 
 use crate::api::{ApiServer, Change, Request, apply, changed_annotations};
+use crate::bus_state::Body;
 use crate::fault_point::FaultPoint;
 use crate::journal::{Event, Writer};
-use crate::post::Body;
 use crate::world::{Outcome, Trigger, WorldState};
 
 impl WorldState {

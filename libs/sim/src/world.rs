@@ -5,11 +5,12 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bloodraven_failover::lease::sidecar::Left;
+use bloodraven_failover::lease::sidecar::PersistedState;
 use bloodraven_types::words::EmergencyPhase;
 use bloodraven_types::{Group, GroupKey, Phase, SiteName, Timestamp, WriteLease};
 
 use crate::api::{ApiServer, LeaseWrite, Request};
+use crate::bus_state::BusState;
 use crate::cache_servers::Caches;
 use crate::call::Call;
 use crate::fault_point::Hook;
@@ -18,7 +19,6 @@ use crate::journal::{Event, Journal};
 use crate::mutant::Mutant;
 use crate::mysqld;
 use crate::network::{Network, Node};
-use crate::post::Post;
 use crate::processes::control::Control;
 use crate::published::Published;
 use crate::random::Random;
@@ -51,7 +51,7 @@ pub struct WorldState {
     /// The API server.
     pub api: ApiServer,
     /// The bus.
-    pub post: Post,
+    pub post: BusState,
     /// Labels and DNS.
     pub published: Published,
     /// The caches, where the group has any. Code that holds these looks at nothing else of the world.
@@ -89,7 +89,7 @@ pub struct WorldState {
     /// The questions that wait for the sidecars, by site.
     pub(crate) sidecar_queues: BTreeMap<SiteName, SidecarQueue>,
     /// What the sidecars have on disk, by site.
-    pub(crate) disks: BTreeMap<SiteName, Left>,
+    pub(crate) disks: BTreeMap<SiteName, PersistedState>,
     /// Sites whose commits are to wait for acknowledgements again, as their sidecars have noted on disk.
     pub(crate) semi_sync_left: BTreeSet<SiteName>,
     /// What goes wrong once a phase begins.
@@ -137,7 +137,7 @@ impl World {
     /// A world with a group and its servers.
     pub fn new(seed: u64, group: Group, servers: Vec<Server>) -> Self {
         let mut random = Random::new(seed);
-        let post = Post::new(random.fork());
+        let post = BusState::new(random.fork());
         let state = WorldState {
             journal: Journal::default(),
             servers: servers

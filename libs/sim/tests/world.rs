@@ -8,7 +8,7 @@ use bloodraven_ports::{
     Bus, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource, ServerAddress, StoreError,
 };
 use bloodraven_sim::api::WriteFault;
-use bloodraven_sim::bus::{Body, Hears};
+use bloodraven_sim::bus::{Body, Subscription};
 use bloodraven_sim::database::{STATEMENT_TIMEOUT, SimSession};
 use bloodraven_sim::server::{Link, Server};
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, address, uuid_of};
@@ -329,7 +329,7 @@ fn the_bus_has_its_weather() {
     let heard = |lost: u64, doubled: u64| {
         let world = Setting::new(13).build();
         world.bring_to(Phase::WaitingForLag);
-        let inbox = world.listen(Hears::Facts);
+        let inbox = world.listen(Subscription::Facts);
         {
             let mut state = world.state();
             state.post.faults.lost = lost;

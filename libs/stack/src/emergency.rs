@@ -59,7 +59,7 @@ impl Stack {
     pub async fn settled(&self) -> Result<String, StackError> {
         let active = self.active_site().await?;
         let what = format!("{active} being active and everybody following it");
-        self.wait_until(&what, SETTLE_BUDGET, |group| follows(group, &active))
+        self.wait_until(&what, SETTLE_BUDGET, |group| is_followed(group, &active))
             .await?;
         let started = Instant::now();
         loop {
@@ -192,7 +192,8 @@ fn latest(group: &Group, before: Option<RunId>) -> Option<&EmergencyFailover> {
     (Some(run.run_id) != before).then_some(run)
 }
 
-fn follows(group: &Group, active: &str) -> bool {
+/// Whether the site is the active one and every other site replicates from it.
+pub fn is_followed(group: &Group, active: &str) -> bool {
     let follows = |site: &SiteStatus| {
         site.state == SiteState::ReadOnly
             && site.replicating

@@ -51,7 +51,7 @@ mod users;
 
 pub use bloodraven_lab as lab;
 pub use bloodraven_ledger as ledger_report;
-pub use emergency::{Drill, metric};
+pub use emergency::{Drill, is_followed, metric};
 pub use error::StackError;
 pub use gate::{Gate, Held, Stop};
 pub use group::{Asked, GroupObject};

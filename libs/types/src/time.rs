@@ -29,10 +29,14 @@ pub struct ParseTimestampError {
 /// Why a text is no span of time.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a duration (like 30s, 5m or 1h30m): {problem}")]
-pub struct ParseSpanError {
+pub struct ParseDurationError {
     text: String,
     problem: &'static str,
 }
+
+/// The former name of [`ParseDurationError`].
+#[deprecated(note = "use `ParseDurationError`")]
+pub type ParseSpanError = ParseDurationError;
 
 impl Timestamp {
     /// Wraps a moment.
@@ -191,10 +195,10 @@ impl fmt::Display for ConfigDuration {
 }
 
 impl FromStr for ConfigDuration {
-    type Err = ParseSpanError;
+    type Err = ParseDurationError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let failed = |problem| ParseSpanError {
+        let failed = |problem| ParseDurationError {
             text: text.to_owned(),
             problem,
         };

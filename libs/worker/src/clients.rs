@@ -89,7 +89,6 @@ impl Clients {
         let bus = NatsBus::new(&connection, context.clock).await?;
         let own_client = bloodraven_kubernetes::connect(&ConnectOptions {
             kubeconfig: common.kubernetes.kubeconfig.clone(),
-            context: None,
             program: context.binary,
         })
         .await?;

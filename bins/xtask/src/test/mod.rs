@@ -69,6 +69,9 @@ fn play(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Level, Co
         .filter(|level| options.level.is_empty() || options.level.contains(level))
         .collect();
     let on_servers = levels.contains(&Level::Lab);
+    if on_servers && options.filter.is_none() && !options.all {
+        println!("On two cores the tests take about 10 minutes once they are built, and 5 more the first time.");
+    }
     if on_servers {
         forget_situations(workspace)?;
         prepare(workspace, &everything())?;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! core subscription ───┐
-//!                      ├─► InboxTask ── Ledger: same id? ──► next() ─► done / later
+//!                      ├─► InboxTask ── tracker: same id? ─► next() ─► done / later
 //! durable pull ────────┘
 //! ```
 //!
@@ -12,9 +12,9 @@
 //! again.
 
 mod consumer;
-mod ledger;
 mod pull;
 mod task;
+mod tracker;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,8 +28,8 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::consumer::durable_config;
 use self::task::{Control, InboxTask};
-use crate::connection::Connection;
-use crate::error::{Error, Result};
+use crate::connection::{Connection, subscribe};
+use crate::error::Result;
 use crate::records::RecordFeed;
 
 /// How many messages can be without an outcome; more are left to the stream. It is room for dozens of groups whose messages cannot be
@@ -83,11 +83,7 @@ impl Inbox {
                 wanted.push(SubjectFilter::RECORDS.subject());
             }
             for subject in wanted {
-                let subscribed = client.subscribe(subject.clone()).await;
-                subjects.push(subscribed.map_err(|error| Error::Subscribe {
-                    subject,
-                    source: Box::new(error),
-                })?);
+                subjects.push(subscribe(client, subject).await?);
             }
             let (deliver, deliveries) = mpsc::channel(MOST_IN_FLIGHT * 2);
             let records = RecordFeed::default();

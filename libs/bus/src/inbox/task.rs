@@ -1,4 +1,4 @@
-//! The task behind an inbox: receives messages from their subjects and from the stream, keeps the ledger, acknowledges.
+//! The task behind an inbox: receives messages from their subjects and from the stream, tracks them, acknowledges.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::consumer::{PROGRESS, ensure_consumer};
-use super::ledger::{Ledger, SMALL, Verdict};
 use super::pull::{Pull, PullOutcome};
+use super::tracker::{DeliveryTracker, SMALL, Verdict};
 use super::{Delivery, InboxOptions, MOST_IN_FLIGHT};
-use crate::connection::Connection;
-use crate::error::{Error, Result};
+use crate::connection::{Connection, subscribe};
+use crate::error::Result;
 use crate::records::RecordFeed;
 use crate::repeat::is_repetition;
 
@@ -67,7 +67,7 @@ pub(super) struct InboxTask {
     controls: mpsc::UnboundedReceiver<Control>,
     records: RecordFeed,
     stop: CancellationToken,
-    ledger: Ledger,
+    tracker: DeliveryTracker,
     /// When the present second of [`BYTES_A_SECOND`] began, and how many bytes have come in it.
     heard: (Instant, usize),
     pull: Pull,
@@ -88,18 +88,14 @@ impl InboxTask {
     ) -> Result<Self> {
         let inbox = connection.client.new_inbox();
         let subject = format!("{inbox}.*");
-        let answers = connection.client.subscribe(subject.clone()).await;
-        let answers = answers.map_err(|error| Error::Subscribe {
-            subject,
-            source: Box::new(error),
-        })?;
+        let answers = subscribe(&connection.client, subject).await?;
         // Handlers answer at most once for each message in flight, so the number of messages bounds the channel.
         let (control, controls) = mpsc::unbounded_channel();
         let mut progress = interval(PROGRESS);
         progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut task = Self {
             pull: Pull::new(inbox),
-            ledger: Ledger::default(),
+            tracker: DeliveryTracker::default(),
             heard: (Instant::now(), 0),
             progress,
             ensuring: None,
@@ -124,7 +120,7 @@ impl InboxTask {
         let mut disruptions = self.connection.disruptions.clone();
         while !stop.is_cancelled() {
             let wakes_at = self.pull.wakes_at();
-            let comes_again = self.ledger.wakes_at();
+            let comes_again = self.tracker.wakes_at();
             tokio::select! {
                 () = stop.cancelled() => {}
                 Some(control) = self.controls.recv() => self.take(control).await,
@@ -205,8 +201,8 @@ impl InboxTask {
         }
         let message = Arc::new(message);
         // Without room for it the stream brings it once there is some.
-        let has_room = self.ledger.held() < MOST_IN_FLIGHT;
-        if has_room && self.ledger.copy(&message, size, None, Instant::now()) == Verdict::Deliver {
+        let has_room = self.tracker.held() < MOST_IN_FLIGHT;
+        if has_room && self.tracker.copy(&message, size, None, Instant::now()) == Verdict::Deliver {
             self.deliver(message, false, first_copy);
         }
     }
@@ -277,7 +273,7 @@ impl InboxTask {
 
     async fn handle(&mut self, copy: StreamCopy) {
         match self
-            .ledger
+            .tracker
             .copy(&copy.message, copy.size, Some(copy.reply.clone()), Instant::now())
         {
             Verdict::Deliver => self.deliver(copy.message, copy.redelivered, false),
@@ -288,7 +284,7 @@ impl InboxTask {
 
     /// Delivers what was put off until now.
     fn deliver_again(&mut self) {
-        while let Some(message) = self.ledger.due(Instant::now()) {
+        while let Some(message) = self.tracker.due(Instant::now()) {
             self.deliver(message, true, false);
         }
     }
@@ -311,9 +307,9 @@ impl InboxTask {
     async fn take(&mut self, control: Control) {
         let now = Instant::now();
         let over = match control {
-            Control::Done(id) => self.ledger.done(&id),
-            Control::Later(id, delay) => self.ledger.later(&id, delay, now),
-            Control::Abandoned(id) => self.ledger.later(&id, AFTER_BREAKING_OFF, now),
+            Control::Done(id) => self.tracker.done(&id),
+            Control::Later(id, delay) => self.tracker.later(&id, delay, now),
+            Control::Abandoned(id) => self.tracker.later(&id, AFTER_BREAKING_OFF, now),
         };
         for reply in over {
             answer(&self.connection.client, reply, AckKind::Ack).await;
@@ -321,7 +317,7 @@ impl InboxTask {
     }
 
     async fn show_life(&mut self) {
-        for reply in self.ledger.replies() {
+        for reply in self.tracker.replies() {
             answer(&self.connection.client, reply, AckKind::Progress).await;
         }
     }
@@ -330,7 +326,7 @@ impl InboxTask {
         while let Ok(control) = self.controls.try_recv() {
             self.take(control).await;
         }
-        for reply in self.ledger.give_all_back() {
+        for reply in self.tracker.give_all_back() {
             answer(&self.connection.client, reply, AckKind::Nak(None)).await;
         }
         let last_words = async {

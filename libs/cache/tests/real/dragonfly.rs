@@ -43,7 +43,7 @@ pub(crate) async fn takes_over(program: CacheProgram) -> TestResult {
     assert_ne!(seen.replication_id, master.replication_id);
     caches.ends("iad").await?;
     let error = caches.cache.observe(&caches.address("iad")).await.unwrap_err();
-    assert!(error.is_gone(), "{error}");
+    assert!(matches!(error, CacheError::Gone { .. }), "{error}");
     Ok(())
 }
 
@@ -111,7 +111,6 @@ async fn a_slow_takeover_is_waited_for() -> TestResult {
                 assert!(began.elapsed() < DELAY, "the master is not locked: {seen:?}");
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
-            caches.cache.ping(&caches.address("iad")).await.unwrap();
             // The promoting one answers nothing about its role before it is over (report B65).
             let error = caches.cache.observe(&caches.address("pdx")).await;
             assert!(

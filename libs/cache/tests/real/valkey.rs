@@ -177,8 +177,8 @@ async fn silence_is_not_absence() -> TestResult {
     // A connection that its death cuts is no proof of absence; the next one is refused.
     let deadline = Instant::now() + Duration::from_secs(2);
     loop {
-        let error = caches.cache.ping(&ord).await.unwrap_err();
-        if error.is_gone() {
+        let error = caches.cache.observe(&ord).await.unwrap_err();
+        if matches!(error, CacheError::Gone { .. }) {
             break;
         }
         assert!(Instant::now() < deadline, "{error}");

@@ -26,7 +26,7 @@ pub struct Holds<H, S, C> {
 
 /// Why a hold is over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Over {
+enum HoldEnd {
     Expired,
     Revoked,
 }
@@ -79,9 +79,9 @@ impl<H: HoldStore, S: GroupStore, C: Clock> Holds<H, S, C> {
         for hold in self.standing.values() {
             let group = groups.get(&hold.group);
             if group.is_some_and(|group| hold::is_revoked(hold, group)) {
-                over.push((hold.clone(), Over::Revoked));
+                over.push((hold.clone(), HoldEnd::Revoked));
             } else if self.watch.left(hold, monotonic, now).is_zero() {
-                over.push((hold.clone(), Over::Expired));
+                over.push((hold.clone(), HoldEnd::Expired));
             }
         }
         let mut lifted = Vec::new();
@@ -101,10 +101,10 @@ impl<H: HoldStore, S: GroupStore, C: Clock> Holds<H, S, C> {
         lifted
     }
 
-    async fn ended(&mut self, hold: &DeploymentHold, why: Over, group: Option<&Group>) {
+    async fn ended(&mut self, hold: &DeploymentHold, why: HoldEnd, group: Option<&Group>) {
         self.standing.remove(&hold.uid);
         tracing::info!(group = %hold.group, hold = hold.name, operation = hold.operation, instance = hold.instance, holder = hold.holder, ?why, "a deployment hold is over");
-        if let (Over::Revoked, Some(group)) = (why, group) {
+        if let (HoldEnd::Revoked, Some(group)) = (why, group) {
             let message = format!(
                 "deployment hold of operation \"{}\" on instance \"{}\", held by {}, revoked: the primary role has moved since \
                  it was taken (topology generation {}, now {})",

@@ -33,7 +33,7 @@ pub enum AdmissionInput {
 }
 
 /// A request as it was told: the id stays the same for as long as the same value stands on the same object.
-struct Told {
+struct SentRequest {
     value: String,
     about: RunRef,
 }
@@ -42,7 +42,7 @@ struct Told {
 pub struct Requests<B> {
     bus: B,
     ids: Box<dyn FnMut() -> RunId + Send + Sync>,
-    told: BTreeMap<GroupKey, Told>,
+    told: BTreeMap<GroupKey, SentRequest>,
     groups: BTreeMap<GroupKey, Group>,
 }
 
@@ -164,7 +164,7 @@ impl<B: Bus> Requests<B> {
             }
             self.told.insert(
                 group.key.clone(),
-                Told {
+                SentRequest {
                     value: value.clone(),
                     about,
                 },

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use bloodraven_failover::blocker_wait::BlockerWait;
 use bloodraven_failover::lag::LagWatch;
-use bloodraven_failover::patience::Patience;
 use bloodraven_types::RunId;
 
 /// More runs than one process ever waits for at once.
@@ -19,9 +19,9 @@ pub struct Admissions(Arc<Mutex<BTreeMap<RunId, Seen>>>);
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
     /// What it has waited for on its source.
-    pub patience: Patience,
+    pub source_wait: BlockerWait,
     /// What it has waited for on its target.
-    pub target_patience: Patience,
+    pub target_wait: BlockerWait,
     /// How its target catches up.
     pub lag: LagWatch,
     /// Held for the length of a look. A command that follows another one waits for the other's look: two of them would make slow servers

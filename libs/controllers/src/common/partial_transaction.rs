@@ -6,8 +6,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::gtids::received;
-use bloodraven_gtid::GtidSet;
+use bloodraven_failover::gtids::executed_or_received;
 use bloodraven_ports::{
     Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource, ServerAddress,
     ServerObservation,
@@ -125,21 +124,16 @@ pub(crate) async fn without_news<D: Database, S: GroupStore, C: Clock>(
     group: &Group,
     own: &ServerObservation,
 ) -> Vec<ReplicationSource> {
-    let set = |server: &ServerObservation| {
-        let sets = (
-            server.gtid_executed.parse::<GtidSet>(),
-            received(server).parse::<GtidSet>(),
-        );
-        matches!(sets, (Ok(_), Ok(_))).then(|| sets.0.unwrap_or_default().union(&sets.1.unwrap_or_default()))
+    let Some(own_set) = executed_or_received(own) else {
+        return Vec::new();
     };
-    let Some(own_set) = set(own) else { return Vec::new() };
     let answers = probe::sites_within(ctx, group, &[], ANSWER).await;
     let others = answers.iter().filter_map(|(name, answer)| {
         let answer = answer
             .as_ref()
             .ok()
             .filter(|answer| answer.server_uuid != own.server_uuid)?;
-        let adds_nothing = set(answer).is_some_and(|set| own_set.contains(&set));
+        let adds_nothing = executed_or_received(answer).is_some_and(|set| own_set.contains(&set));
         adds_nothing.then(|| group.site(name)).flatten()
     });
     let mut others: Vec<ReplicationSource> = others.map(source).collect();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bloodraven_failover::claim::NotLive;
-use bloodraven_failover::judge::{self, Bound, GateShut, TargetState};
+use bloodraven_failover::judge::{self, Bound, GateRefusal, TargetState};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerObservation};
 use bloodraven_types::command::PromoteTarget;
@@ -284,7 +284,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
     }
 
     /// A silent source has its loss window, a silent peer a moment; everything else is final (PF-PRO-03, PF-PRO-04).
-    fn refused_by_gate(&mut self, shut: GateShut) -> Result<Fact, StepError> {
+    fn refused_by_gate(&mut self, shut: GateRefusal) -> Result<Fact, StepError> {
         if !shut.transient || self.reached != PromotionReach::NothingWritten {
             return Ok(self.shut(shut));
         }
@@ -311,7 +311,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         failed(reason, detail, self.reached, Vec::new())
     }
 
-    fn shut(&self, shut: GateShut) -> Fact {
+    fn shut(&self, shut: GateRefusal) -> Fact {
         let reason = shut.reason_when(self.reached != PromotionReach::NothingWritten);
         failed(reason, shut.detail, self.reached, shut.ambiguous_sites)
     }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::detection::Look;
-use bloodraven_failover::gtids::received;
+use bloodraven_failover::gtids::{executed_or_received, received};
 use bloodraven_failover::judge::Answers;
 use bloodraven_failover::lease::{OPEN_WITHIN, change};
 use bloodraven_failover::{durability, emergency, judge, reclone};
@@ -210,7 +210,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
             if executed.is_ok_and(|executed| reclone::has_no_data(group, &site.name, &executed)) {
                 continue;
             }
-            let more = match (site.role, all(answer)) {
+            let more = match (site.role, executed_or_received(answer)) {
                 (SiteRole::PrimaryCandidate, Some(all)) => all.subtract(&known),
                 (SiteRole::PrimaryCandidate, None) => {
                     let detail = format!("the sets of \"{}\" cannot be parsed", site.name);
@@ -354,12 +354,6 @@ fn of_lost_primary(group: &Group, site: &SiteName, all: &GtidSet) -> Option<Gtid
         .source_server_uuid
         .filter(|_| fetched && !emergency::has_parted(group, site))?;
     Some(all.only_from(lost.as_uuid()))
-}
-
-/// Everything that a server has executed or received.
-fn all(server: &ServerObservation) -> Option<GtidSet> {
-    let executed = server.gtid_executed.parse::<GtidSet>().ok()?;
-    Some(executed.union(&received(server).parse().ok()?))
 }
 
 /// Another server in the target's place, or one that has lost what it had: whatever an earlier attempt opened is not this one.

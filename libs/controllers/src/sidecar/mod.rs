@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bloodraven_failover::lease::PromiseRecord;
 use bloodraven_failover::lease::holder::LOOK_EVERY;
-use bloodraven_failover::lease::sidecar::{Event, Left, Notice, Sidecar, SiteSettings, Work};
+use bloodraven_failover::lease::sidecar::{Event, Notice, PersistedState, Sidecar, SiteSettings, Work};
 use bloodraven_ports::{Clock, GroupStore};
 use bloodraven_types::lease::{SidecarAnswer, SidecarRequest};
 use bloodraven_types::{GroupKey, MonotonicTime, SiteName, Timestamp};
@@ -71,7 +71,7 @@ impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
     pub fn new(
         (runner, clock): (W, C),
         site: SiteName,
-        left: Left,
+        left: PersistedState,
         report: Reporter,
         certificate_end: impl Fn() -> Option<Timestamp> + Send + Sync + 'static,
     ) -> Self {
@@ -242,9 +242,13 @@ mod tests {
     fn time_comes_before_questions() {
         let recorder = Recorder::default();
         let report: Reporter = Arc::new(|_| {});
-        let looping = SidecarLoop::new((recorder.clone(), Still), "pdx".into(), Left::default(), report, || {
-            None
-        });
+        let looping = SidecarLoop::new(
+            (recorder.clone(), Still),
+            "pdx".into(),
+            PersistedState::default(),
+            report,
+            || None,
+        );
         let request = SidecarRequest::Promise {
             epoch: LeaseEpoch::new(1),
             duration: LeaseDuration::seconds(3),

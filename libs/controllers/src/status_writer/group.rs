@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bloodraven_failover::planned::absence::Manager;
 use bloodraven_failover::{Input, claim, emergency, needs_attention};
-use bloodraven_ports::{Actor, Bus, Clock, GroupStore, Sign};
+use bloodraven_ports::{Actor, Bus, Clock, GroupStore, PresenceReply};
 use bloodraven_types::{EmergencyFailover, Fact, Group, GroupKey, Phase, RunRef};
 use futures::future::BoxFuture;
 use futures::stream::{Stream, StreamExt};
@@ -144,9 +144,9 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
         async move {
             clock.sleep(SIGNS).await;
             match bus.sign_of_life(Actor::TopologyManager(&key)).await {
-                Sign::Ready(_) => Manager::Ready,
-                Sign::NotReady => Manager::NotReady,
-                Sign::Absent => Manager::Absent,
+                PresenceReply::Ready(_) => Manager::Ready,
+                PresenceReply::NotReady => Manager::NotReady,
+                PresenceReply::Absent => Manager::Absent,
             }
         }
         .boxed()

@@ -111,14 +111,14 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
     pub async fn fact(&mut self, about: &RunRef, fact: Fact) -> Handled {
         let mut group = match self.read().await {
             Ok(group) => group,
-            Err(kept) => return kept,
+            Err(handled) => return handled,
         };
         if !has_seen(&group, about, &fact) {
             // What is known may be older than the fact; one uncached read decides.
             self.record.known = None;
             group = match self.read().await {
                 Ok(group) => group,
-                Err(kept) => return kept,
+                Err(handled) => return handled,
             };
         }
         if !matches!(fact, Fact::Requested(_)) && !is_about(RunRef::of(&group), about) {
@@ -140,11 +140,11 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
     /// Takes an input in, with everything that follows from it.
     pub async fn feed(&mut self, input: Input) -> Handled {
         let looks = input == Input::Tick;
-        let kept = Box::pin(self.take_in(input, None)).await;
-        if looks && kept == Handled::Done {
+        let handled = Box::pin(self.take_in(input, None)).await;
+        if looks && handled == Handled::Done {
             self.look_at_hold().await;
         }
-        kept
+        handled
     }
 
     /// Takes in what was heard of the group's topology manager (PF-DUR-09).
@@ -160,7 +160,7 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         while let Some(input) = next.take() {
             let group = match self.read_for(&input).await {
                 Ok(group) => group,
-                Err(kept) => return kept,
+                Err(handled) => return handled,
             };
             if self.too_soon(&group, &input) || self.prefetched.keep(&group, &input, self.record.clock.monotonic()) {
                 return Handled::Done;
@@ -217,7 +217,7 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
                     Box::pin(self.write_failed(&step, &input, &detail)).await;
                     return Handled::Later(detail);
                 }
-                Err(kept @ (Handled::Done | Handled::Gone)) => return kept,
+                Err(handled @ (Handled::Done | Handled::Gone)) => return handled,
             }
         }
         Handled::Done

@@ -14,7 +14,7 @@ use crate::common::admissions::Admissions;
 use crate::common::lease;
 use crate::common::probe;
 use crate::common::step_context::StepContext;
-use crate::topology_manager::preflight::{self, Asking, Following};
+use crate::topology_manager::preflight::{self, Following, PreflightRequest};
 
 /// Asks every gate, and says all that was found. `rights` is what the programs said of theirs.
 pub async fn dry_run<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
@@ -77,8 +77,8 @@ pub async fn dry_run<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
 }
 
 /// What a real request would wait for at its first look.
-fn asking(group: &Group, request: &PlannedFailoverRequest) -> Asking {
-    Asking {
+fn asking(group: &Group, request: &PlannedFailoverRequest) -> PreflightRequest {
+    PreflightRequest {
         run: RunId::UNKNOWN,
         grace: group.spec.planned_failover.fence_grace.get(),
         end_blockers: request.end_blockers,

@@ -7,7 +7,7 @@ use bloodraven_failover::claim;
 use bloodraven_failover::judge::{self, Grant};
 use bloodraven_failover::lag::LagWatch;
 use bloodraven_failover::{deadlines, preflight as judgement, waits};
-use bloodraven_ports::{Actor, Bus, Clock, Database, GroupStore, Sidecars, Sign};
+use bloodraven_ports::{Actor, Bus, Clock, Database, GroupStore, PresenceReply, Sidecars};
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::fact::{Fact, Granted, Waiting};
 use bloodraven_types::{Group, Timestamp, WaitReason};
@@ -15,10 +15,10 @@ use bloodraven_types::{Group, Timestamp, WaitReason};
 use crate::common::lease;
 use crate::common::probe;
 use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext};
-use crate::topology_manager::preflight::{self, Asking};
+use crate::topology_manager::preflight::{self, PreflightRequest};
 
 /// The programs that a run needs once its source is fenced.
-const EXECUTORS: [&str; 4] = ["fencer", "lag-watcher", "promoter", "publisher"];
+const NEEDED_AFTER_FENCE: [&str; 4] = ["fencer", "lag-watcher", "promoter", "publisher"];
 /// Between two looks while the claim is not granted.
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -189,7 +189,7 @@ async fn ready<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     if let Some(waiting) = unfit_executor(&ctx.clock, bus, group).await {
         return Err(waiting);
     }
-    let asking = Asking {
+    let asking = PreflightRequest {
         run: given.about.run_id,
         grace: given.command.fence_grace.get(),
         end_blockers: given.command.end_blockers,
@@ -206,7 +206,10 @@ async fn ready<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
 /// fenced for nothing. Or one whose clock is off: it would take each deadline for one that has passed, or for one that never does.
 async fn unfit_executor<C: Clock, B: Bus>(clock: &C, bus: &B, group: &Group) -> Option<Waiting> {
     let cached = group.run().is_some_and(|run| run.settings.dragonfly.is_some());
-    let needed = EXECUTORS.iter().copied().chain(cached.then_some("dragonfly-promoter"));
+    let needed = NEEDED_AFTER_FENCE
+        .iter()
+        .copied()
+        .chain(cached.then_some("dragonfly-promoter"));
     let asked = needed.map(|name| async move {
         let before = clock.now();
         let sign = bus.sign_of_life(Actor::Binary(name)).await;
@@ -215,7 +218,7 @@ async fn unfit_executor<C: Clock, B: Bus>(clock: &C, bus: &B, group: &Group) -> 
     let signs = futures::future::join_all(asked).await;
     let silent: Vec<&str> = signs
         .iter()
-        .filter(|(_, sign, _)| *sign == Sign::Absent)
+        .filter(|(_, sign, _)| *sign == PresenceReply::Absent)
         .map(|(name, ..)| *name)
         .collect();
     if !silent.is_empty() {
@@ -227,8 +230,8 @@ async fn unfit_executor<C: Clock, B: Bus>(clock: &C, bus: &B, group: &Group) -> 
     let apart: Vec<String> = signs
         .iter()
         .filter_map(|(name, sign, asked)| match sign {
-            Sign::Ready(Some(theirs)) => apart(name, *theirs, *asked),
-            Sign::Ready(None) | Sign::NotReady | Sign::Absent => None,
+            PresenceReply::Ready(Some(theirs)) => apart(name, *theirs, *asked),
+            PresenceReply::Ready(None) | PresenceReply::NotReady | PresenceReply::Absent => None,
         })
         .collect();
     (!apart.is_empty()).then(|| Waiting {

@@ -24,7 +24,7 @@ use super::observations::Observations;
 use super::repairer::Repairer;
 use super::report::{GaugeReset, Report, Reporter};
 use super::sidecars;
-use super::site::{News, Site, What};
+use super::site::{Site, SiteChange, SiteUpdate};
 use super::steps::Generation;
 use crate::common::step_context::StepContext;
 
@@ -193,7 +193,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
 
     async fn run<P: Presence>(
         mut self,
-        mut news: mpsc::Receiver<News>,
+        mut news: mpsc::Receiver<SiteUpdate>,
         presence: BoxFuture<'static, Option<P>>,
         cancel: CancellationToken,
     ) {
@@ -237,12 +237,12 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             .all(|detector| detector.status().state != SiteState::Unknown)
     }
 
-    fn take_in(&mut self, news: News) {
+    fn take_in(&mut self, news: SiteUpdate) {
         match news.what {
-            What::Look(look) => self.looked(&news.site, &look),
+            SiteChange::Look(look) => self.looked(&news.site, &look),
             // What a follower has alone by a site that is the primary no more says nothing. What is known of it stays until the next one has
             // judged.
-            What::Converged(primary, converged) => {
+            SiteChange::Converged(primary, converged) => {
                 let is_moot = match self.writable_site() {
                     Some(writable) => writable != primary,
                     None => converged.divergent.is_some(),
@@ -254,22 +254,22 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                     self.converged.insert(news.site, converged);
                 }
             }
-            What::SemiSync(Some(problem)) => {
+            SiteChange::SemiSync(Some(problem)) => {
                 self.semi_sync.insert(news.site, problem);
             }
-            What::SemiSync(None) => {
+            SiteChange::SemiSync(None) => {
                 self.semi_sync.remove(&news.site);
             }
-            What::Guard(Some(problem)) => {
+            SiteChange::Guard(Some(problem)) => {
                 self.unguarded.insert(news.site, problem);
             }
-            What::Guard(None) => {
+            SiteChange::Guard(None) => {
                 self.unguarded.remove(&news.site);
             }
-            What::Sidecar(problem) => {
+            SiteChange::Sidecar(problem) => {
                 self.sidecars.insert(news.site, problem);
             }
-            What::Certificate(end) => {
+            SiteChange::Certificate(end) => {
                 self.certificates.insert(news.site, end);
             }
         }

@@ -34,7 +34,7 @@ pub struct Following {
 
 /// The run for which the servers are looked at, and what that waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Asking {
+pub struct PreflightRequest {
     /// The run: what it has waited for before counts.
     pub run: RunId,
     /// What is shorter than this is nothing to wait for.
@@ -155,7 +155,7 @@ pub async fn servers<D: Database, S: GroupStore, C: Clock>(
     group: &Group,
     (source, target): (&SiteName, &SiteName),
     answers: &Answers,
-    asking: Asking,
+    asking: PreflightRequest,
 ) -> Result<Vec<Finding>, String> {
     let (on_source, on_target, login, unguarded) = futures::join!(
         examine(ctx, group, source),
@@ -166,8 +166,8 @@ pub async fn servers<D: Database, S: GroupStore, C: Clock>(
     let ((mut on_source, _), (mut on_target, tls)) = (on_source?, on_target?);
     let (run, grace, now) = (asking.run, asking.grace, ctx.clock.monotonic());
     ctx.admissions.with(run, |seen| {
-        seen.patience.judge(now, grace, &mut on_source);
-        seen.target_patience.judge_target(now, &mut on_target);
+        seen.source_wait.judge(now, grace, &mut on_source);
+        seen.target_wait.judge_target(now, &mut on_target);
     });
     let mut findings = preflight::findings(
         group,

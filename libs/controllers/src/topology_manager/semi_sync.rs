@@ -11,7 +11,7 @@
 
 use bloodraven_failover::claim::{self, Claim};
 use bloodraven_failover::durability;
-use bloodraven_failover::gtids::received;
+use bloodraven_failover::gtids::executed_or_received;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, SemiSync, SemiSyncReplica, ServerAddress,
@@ -234,9 +234,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         let looks = others.iter().filter_map(|name| group.site(name)).map(|site| async {
             let answer = probe::one(self.ctx, site).await.ok()?;
             let receives = |channel: &Channel| channel.io_running && channel.source_uuid == Some(server);
-            let own: GtidSet = answer.gtid_executed.parse().ok()?;
-            let received: GtidSet = received(&answer).parse().ok()?;
-            (answer.channels.iter().any(receives) && own.union(&received).contains(&executed)).then_some(())
+            (answer.channels.iter().any(receives) && executed_or_received(&answer)?.contains(&executed)).then_some(())
         });
         let complete = futures::future::join_all(looks).await.into_iter().flatten().count();
         Ok(complete == others.len())

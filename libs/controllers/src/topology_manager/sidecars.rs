@@ -11,7 +11,7 @@ use bloodraven_types::{EventReason, Group, SiteName, SiteRole, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::site::{News, What};
+use super::site::{SiteChange, SiteUpdate};
 use crate::common::step_context::StepContext;
 
 /// How often each sidecar is asked.
@@ -24,7 +24,7 @@ pub(crate) async fn follow<D: Database, S: GroupStore, C: Clock, K: Sidecars>(
     ctx: StepContext<D, S, C>,
     sidecars: K,
     group: watch::Receiver<Arc<Group>>,
-    news: mpsc::WeakSender<News>,
+    news: mpsc::WeakSender<SiteUpdate>,
     cancel: CancellationToken,
 ) {
     let known = |problem: Option<String>| Known {
@@ -47,7 +47,7 @@ pub(crate) async fn follow<D: Database, S: GroupStore, C: Clock, K: Sidecars>(
             for what in found {
                 let Some(listener) = news.upgrade() else { return };
                 let site = site.name.clone();
-                if listener.send(News { site, what }).await.is_err() {
+                if listener.send(SiteUpdate { site, what }).await.is_err() {
                     return;
                 }
             }
@@ -86,7 +86,7 @@ impl Known {
         sidecars: &K,
         group: &Group,
         site: &SiteSpec,
-    ) -> Vec<What> {
+    ) -> Vec<SiteChange> {
         let name = &site.name;
         let (problem, end) = if group.spec.write_lease.enabled {
             match sidecars.status(&group.key, site).await {
@@ -100,9 +100,9 @@ impl Known {
             (None, None)
         };
         // A sidecar that does not answer leaves the end that was known.
-        let mut found: Vec<What> = end.map(What::Certificate).into_iter().collect();
+        let mut found: Vec<SiteChange> = end.map(SiteChange::Certificate).into_iter().collect();
         let begins = self.take_in(problem.filter(|_| site.role == SiteRole::PrimaryCandidate));
-        found.push(What::Sidecar(self.problem.clone()));
+        found.push(SiteChange::Sidecar(self.problem.clone()));
         if let Some(problem) = self.problem.as_ref().filter(|_| begins) {
             tracing::warn!(group = %group.key, site = %name, problem, "a sidecar cannot do its part");
             ctx.store.emit(group, EventReason::SidecarNotReady, problem).await;
@@ -223,7 +223,7 @@ mod tests {
         assert_eq!(counts, [0, 1, 2]);
         let mut seen = Vec::new();
         while let Ok(piece) = heard.try_recv() {
-            let What::Certificate(end) = piece.what else {
+            let SiteChange::Certificate(end) = piece.what else {
                 continue;
             };
             assert_eq!(piece.site.as_str(), SOURCE);

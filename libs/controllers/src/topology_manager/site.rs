@@ -30,13 +30,13 @@ const LONGEST: Duration = Duration::from_secs(2);
 const UNGUARDED: u32 = 5;
 
 /// What is told of a site.
-pub(crate) struct News {
+pub(crate) struct SiteUpdate {
     pub(crate) site: SiteName,
-    pub(crate) what: What,
+    pub(crate) what: SiteChange,
 }
 
 /// What it is.
-pub(crate) enum What {
+pub(crate) enum SiteChange {
     /// A look at it.
     Look(Look),
     /// What became of its replication from that primary.
@@ -57,7 +57,7 @@ pub(crate) struct Site<D: Database, S: GroupStore, C: Clock> {
     pub(crate) ctx: StepContext<D, S, C>,
     pub(crate) site: SiteSpec,
     pub(crate) group: watch::Receiver<Arc<Group>>,
-    pub(crate) news: mpsc::Sender<News>,
+    pub(crate) news: mpsc::Sender<SiteUpdate>,
     pub(crate) report: Reporter,
     pub(crate) cancel: CancellationToken,
 }
@@ -101,7 +101,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
             let site = &self.site.name;
             (self.report)(&known.key, Report::Polled { site, took });
             let has_answered = matches!(look, Look::Answered(_));
-            if !self.tell(What::Look(look)).await {
+            if !self.tell(SiteChange::Look(look)).await {
                 break;
             }
             answered.send_replace(has_answered);
@@ -132,14 +132,14 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
             } else {
                 0
             };
-            let guard = What::Guard(problem.filter(|_| unguarded >= UNGUARDED));
+            let guard = SiteChange::Guard(problem.filter(|_| unguarded >= UNGUARDED));
             // Of a site that has fallen silent meanwhile nothing is known any more.
             if !*answered.borrow() {
                 continue;
             }
             for news in [
-                converged.map(|converged| What::Converged(primary.name.clone(), converged)),
-                kept.map(What::SemiSync),
+                converged.map(|converged| SiteChange::Converged(primary.name.clone(), converged)),
+                kept.map(SiteChange::SemiSync),
                 Some(guard),
             ]
             .into_iter()
@@ -153,8 +153,8 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
     }
 
     /// Whether the group's task still listens.
-    async fn tell(&self, what: What) -> bool {
-        let news = News {
+    async fn tell(&self, what: SiteChange) -> bool {
+        let news = SiteUpdate {
             site: self.site.name.clone(),
             what,
         };

@@ -50,7 +50,7 @@ fn spoken_after_the_commit(journal: &Journal, case: &str) {
     for entry in journal.entries() {
         match &entry.event {
             Event::Wrote { revision, .. } => committed = *revision,
-            Event::Ordered { about, .. } | Event::Announced(about, _) => {
+            Event::Commanded { about, .. } | Event::Announced(about, _) => {
                 assert!(about.revision.get() <= committed, "{case}: {entry:?} before its commit");
             }
             _ => {}
@@ -77,7 +77,12 @@ fn tokens(journal: &Journal) -> Vec<i128> {
 
 /// What was said of records: commands, announcements and Events.
 fn said(world: &World) -> usize {
-    let is_said = |event: &Event| matches!(event, Event::Ordered { .. } | Event::Announced(..) | Event::Emitted(..));
+    let is_said = |event: &Event| {
+        matches!(
+            event,
+            Event::Commanded { .. } | Event::Announced(..) | Event::Emitted(..)
+        )
+    };
     let journal = world.journal();
     journal.entries().iter().filter(|entry| is_said(&entry.event)).count()
 }
@@ -85,7 +90,7 @@ fn said(world: &World) -> usize {
 /// The commands that were given, each with its attempt.
 fn ordered(journal: &Journal) -> Vec<(RunRef, u64, Command)> {
     let ordered = journal.entries().iter().filter_map(|entry| match &entry.event {
-        Event::Ordered {
+        Event::Commanded {
             about,
             attempt,
             command,
@@ -114,8 +119,8 @@ fn nothing_is_said_without_a_commit() {
     world.state().api.forbids_status = Some(403);
     let about = world.command().unwrap().0;
     let mut writer = world.writer();
-    let kept = world.run(writer.fact(&about, fenced())).unwrap();
-    assert!(matches!(kept, Handled::Later(_)), "{kept:?}");
+    let handled = world.run(writer.fact(&about, fenced())).unwrap();
+    assert!(matches!(handled, Handled::Later(_)), "{handled:?}");
     assert_eq!(said(&world), 0);
     world.state().api.forbids_status = None;
     assert_eq!(world.run(writer.fact(&about, fenced())).unwrap(), Handled::Done);
@@ -467,8 +472,8 @@ fn a_pass_ends_although_nobody_answers() {
     world.state().api.faults.insert(next, WriteFault::LostReply);
     world.at(FaultPoint::AfterWrite, |state| state.api.answers = false);
     let mut writer = world.writer();
-    let (kept, took) = timed(&world, || world.run(writer.fact(&about, drained())).unwrap());
-    assert!(matches!(kept, Handled::Later(_)), "{kept:?}");
+    let (handled, took) = timed(&world, || world.run(writer.fact(&about, drained())).unwrap());
+    assert!(matches!(handled, Handled::Later(_)), "{handled:?}");
     assert_took(took, 0.0..=50.0, "a pass, a write and its settling");
     world.state().api.answers = true;
     assert_eq!(world.run(writer.fact(&about, drained())).unwrap(), Handled::Done);

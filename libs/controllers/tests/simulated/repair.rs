@@ -11,7 +11,7 @@ use bloodraven_failover::claimant::{ClaimRefusal, lapse, take};
 use bloodraven_failover::lease::change;
 use bloodraven_failover::repair::reassert::NotNow;
 use bloodraven_failover::repair::{KeptBy, Named, Resolution};
-use bloodraven_ports::{LeaseStore as _, NoSidecars};
+use bloodraven_ports::LeaseStore as _;
 use bloodraven_sim::processes::EndedAfter;
 use bloodraven_sim::server::{Link, Server};
 use bloodraven_sim::setting::{PEER, READER, SOURCE, TARGET, uuid_of};
@@ -55,8 +55,8 @@ fn try_reassert(world: &World) -> Result<Named, Blocked> {
 
 /// A re-assert of a process that ends at its await of that number, when it gets that far.
 fn reassert_as(world: &World, owner: &str, awaits: u64) -> Option<Result<Named, Blocked>> {
-    let (ctx, key) = (world.step_context(), world.key());
-    let repair = reassert(&ctx, &NoSidecars, &key, owner);
+    let (ctx, sidecars, key) = (world.step_context(), world.sidecars(), world.key());
+    let repair = reassert(&ctx, &sidecars, &key, owner);
     world.run(EndedAfter::after(awaits, repair)).unwrap()
 }
 

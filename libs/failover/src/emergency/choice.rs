@@ -9,8 +9,8 @@ use bloodraven_types::emergency::{CandidateStatus, EmergencyFailover, EmergencyW
 use bloodraven_types::words::{EmergencyCause, EmergencyWaitReason, Unpromotable};
 use bloodraven_types::{Group, ServerUuid, SiteName, SiteRole};
 
+use super::assessment::{Assessment, LONGEST_SET, assess_all, counted, union};
 use super::known;
-use super::scale::{LONGEST_SET, Scale, counted, union, weigh_all};
 use crate::history;
 
 /// A site that loses its lease within this time after it was opened will most likely do so again.
@@ -50,44 +50,47 @@ pub struct Selection {
 /// Weighs a survey. `stopped` says that promises to the old primary need not be waited for any more; `named` is an administrator's choice,
 /// which settles what may be left behind but never which site may be promoted.
 pub fn choose(group: &Group, surveyed: &Surveyed, stopped: bool, named: Option<&SiteName>) -> Selection {
-    let scales = weigh_all(group, surveyed, stopped);
-    let choice = decide(group, &scales, named);
+    let assessments = assess_all(group, surveyed, stopped);
+    let choice = decide(group, &assessments, named);
     let chosen = match &choice {
         Choice::Promote { site, .. } => Some(site),
         Choice::Wait(_) => None,
     };
-    let candidates = scales.iter().map(|scale| status(scale, &scales, chosen)).collect();
+    let candidates = assessments
+        .iter()
+        .map(|assessment| status(assessment, &assessments, chosen))
+        .collect();
     Selection { choice, candidates }
 }
 
-fn decide(group: &Group, scales: &[Scale<'_>], named: Option<&SiteName>) -> Choice {
-    let writable = names(scales.iter().filter(|scale| is_writable(scale)));
+fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName>) -> Choice {
+    let writable = names(assessments.iter().filter(|assessment| is_writable(assessment)));
     if !writable.is_empty() {
         let detail = format!("no site is promoted beside one that takes writes: {writable}");
         return wait(EmergencyWaitReason::SiteWritable, detail);
     }
-    let eligible: Vec<(&Scale<'_>, &GtidSet)> = scales
+    let eligible: Vec<(&Assessment<'_>, &GtidSet)> = assessments
         .iter()
-        .filter(|scale| scale.reason.is_none())
-        .filter_map(|scale| Some((scale, scale.all.as_ref()?)))
+        .filter(|assessment| assessment.reason.is_none())
+        .filter_map(|assessment| Some((assessment, assessment.all.as_ref()?)))
         .collect();
-    let outdated = scales.iter().filter(|scale| scale.is_outdated);
+    let outdated = assessments.iter().filter(|assessment| assessment.is_outdated);
     let mut choosable = outdated
-        .filter_map(|scale| Some((scale, scale.all.as_ref()?)))
+        .filter_map(|assessment| Some((assessment, assessment.all.as_ref()?)))
         .chain(eligible.iter().copied());
-    let by_name = named.and_then(|name| choosable.find(|(scale, _)| scale.site.site == *name));
+    let by_name = named.and_then(|name| choosable.find(|(assessment, _)| assessment.site.site == *name));
     if eligible.is_empty() && by_name.is_none() {
-        return no_candidate(scales);
+        return no_candidate(assessments);
     }
     let (best, set) = match by_name {
         Some(chosen) => chosen,
         None => match most_complete(group, &eligible) {
             Ok(best) => best,
-            Err(()) => return wait(EmergencyWaitReason::IncomparableCandidates, parted(scales)),
+            Err(()) => return wait(EmergencyWaitReason::IncomparableCandidates, parted(assessments)),
         },
     };
     if by_name.is_none()
-        && let Some(waiting) = known::unheard(group, scales)
+        && let Some(waiting) = known::unheard(group, assessments)
     {
         return Choice::Wait(waiting);
     }
@@ -96,14 +99,14 @@ fn decide(group: &Group, scales: &[Scale<'_>], named: Option<&SiteName>) -> Choi
     let was_tried = run.is_some_and(|run| run.wait_reason == Some(EmergencyWaitReason::RelayNotApplied));
     let rest = match by_name {
         Some(_) if was_tried => None,
-        Some(_) | None => known::rest(group, scales, set),
+        Some(_) | None => known::rest(group, assessments, set),
     };
     let reached = match &rest {
         Some((_, more)) => set.union(more),
         None => set.clone(),
     };
     if by_name.is_none()
-        && let Some(waiting) = avoidable_loss(scales, best, &reached)
+        && let Some(waiting) = avoidable_loss(assessments, best, &reached)
     {
         return Choice::Wait(waiting);
     }
@@ -112,13 +115,15 @@ fn decide(group: &Group, scales: &[Scale<'_>], named: Option<&SiteName>) -> Choi
         None => (None, set.clone()),
     };
     let Some(server_uuid) = best.server_uuid else {
-        return no_candidate(scales);
+        return no_candidate(assessments);
     };
     Choice::Promote {
         site: best.site.site.clone(),
         server_uuid,
         applied: best.executed.contains(&goal),
-        left_behind: known::ever_seen(scales).union(&known::committed(group)).subtract(&goal),
+        left_behind: known::ever_seen(assessments)
+            .union(&known::committed(group))
+            .subtract(&goal),
         goal,
         from,
     }
@@ -127,13 +132,13 @@ fn decide(group: &Group, scales: &[Scale<'_>], named: Option<&SiteName>) -> Choi
 /// The first by preference among those that have everything that any of them has.
 fn most_complete<'a, 'b>(
     group: &Group,
-    eligible: &[(&'a Scale<'b>, &'a GtidSet)],
-) -> Result<(&'a Scale<'b>, &'a GtidSet), ()> {
+    eligible: &[(&'a Assessment<'b>, &'a GtidSet)],
+) -> Result<(&'a Assessment<'b>, &'a GtidSet), ()> {
     let everything = union(eligible.iter().map(|(_, set)| *set));
     eligible
         .iter()
         .filter(|(_, set)| set.contains(&everything))
-        .min_by_key(|(scale, _)| preference(group, scale))
+        .min_by_key(|(assessment, _)| preference(group, assessment))
         .copied()
         .ok_or(())
 }
@@ -141,10 +146,10 @@ fn most_complete<'a, 'b>(
 /// A primary that is only read-only keeps its role between equals, unless an emergency has opened it a moment ago: it could not keep the
 /// write lease, and would lose it again and again. A site that cannot apply what it has received, or that was tried just now in vain, comes last.
 /// Else the place in `sitePriorities`, after those the place in the spec.
-fn preference(group: &Group, scale: &Scale<'_>) -> (u8, usize, usize) {
-    let (run, site) = (group.status.emergency.as_deref(), &scale.site.site);
+fn preference(group: &Group, assessment: &Assessment<'_>) -> (u8, usize, usize) {
+    let (run, site) = (group.status.emergency.as_deref(), &assessment.site.site);
     let rank = match run {
-        _ if scale.cannot_apply() => 3,
+        _ if assessment.cannot_apply() => 3,
         Some(run) if was_in_vain(run, site) => 3,
         Some(run) if was_just_opened(group, run, site) => 2,
         Some(run) if run.cause == EmergencyCause::NoWriter && run.source_site.as_ref() == Some(site) => 0,
@@ -187,9 +192,9 @@ fn was_in_vain(run: &EmergencyFailover, site: &SiteName) -> bool {
 
 /// A candidate that answers but cannot be promoted now may have what the best one has not: then it is waited for, with the
 /// loss named. What only a site has that is never promoted cannot be had by waiting.
-fn avoidable_loss(scales: &[Scale<'_>], best: &Scale<'_>, set: &GtidSet) -> Option<EmergencyWaiting> {
-    scales.iter().find_map(|scale| {
-        let reason = match scale.reason? {
+fn avoidable_loss(assessments: &[Assessment<'_>], best: &Assessment<'_>, set: &GtidSet) -> Option<EmergencyWaiting> {
+    assessments.iter().find_map(|assessment| {
+        let reason = match assessment.reason? {
             Unpromotable::ConsentMissing | Unpromotable::PromiseRunning => EmergencyWaitReason::ConsentMissing,
             Unpromotable::InvalidGTID => EmergencyWaitReason::InvalidGTID,
             Unpromotable::Role
@@ -199,17 +204,17 @@ fn avoidable_loss(scales: &[Scale<'_>], best: &Scale<'_>, set: &GtidSet) -> Opti
             | Unpromotable::Recloning
             | Unpromotable::LessPreferred => return None,
         };
-        let lost = match &scale.all {
+        let lost = match &assessment.all {
             Some(all) => all.subtract(set),
             None => GtidSet::new(),
         };
-        if scale.all.is_some() && lost.is_empty() {
+        if assessment.all.is_some() && lost.is_empty() {
             return None;
         }
-        let why = scale.detail.as_deref().unwrap_or("it cannot be promoted now");
+        let why = assessment.detail.as_deref().unwrap_or("it cannot be promoted now");
         let detail = format!(
             "\"{}\" has {} that \"{}\" has not, and {why}",
-            scale.site.site,
+            assessment.site.site,
             counted(&lost),
             best.site.site
         );
@@ -217,12 +222,12 @@ fn avoidable_loss(scales: &[Scale<'_>], best: &Scale<'_>, set: &GtidSet) -> Opti
     })
 }
 
-fn no_candidate(scales: &[Scale<'_>]) -> Choice {
-    let unwilling: Vec<String> = scales
+fn no_candidate(assessments: &[Assessment<'_>]) -> Choice {
+    let unwilling: Vec<String> = assessments
         .iter()
-        .filter(|scale| {
+        .filter(|assessment| {
             matches!(
-                scale.reason,
+                assessment.reason,
                 Some(Unpromotable::ConsentMissing | Unpromotable::PromiseRunning)
             )
         })
@@ -231,38 +236,42 @@ fn no_candidate(scales: &[Scale<'_>]) -> Choice {
     if !unwilling.is_empty() {
         return wait(EmergencyWaitReason::ConsentMissing, unwilling.join("; "));
     }
-    let outdated: Vec<String> = scales.iter().filter(|scale| scale.is_outdated).map(told).collect();
+    let outdated: Vec<String> = assessments
+        .iter()
+        .filter(|assessment| assessment.is_outdated)
+        .map(told)
+        .collect();
     if !outdated.is_empty() {
         let detail = format!("a human must accept what the site lacks: {}", outdated.join("; "));
         return wait(EmergencyWaitReason::IncomparableCandidates, detail);
     }
-    let reasons: Vec<String> = scales
+    let reasons: Vec<String> = assessments
         .iter()
-        .filter(|scale| scale.site.role == SiteRole::PrimaryCandidate)
+        .filter(|assessment| assessment.site.role == SiteRole::PrimaryCandidate)
         .map(told)
         .collect();
     wait(EmergencyWaitReason::NoCandidate, reasons.join("; "))
 }
 
-fn told(scale: &Scale<'_>) -> String {
-    let reason = scale.reason.map_or("nothing is known of it", Unpromotable::as_str);
-    match &scale.detail {
-        Some(detail) => format!("\"{}\": {reason}: {detail}", scale.site.site),
-        None => format!("\"{}\": {reason}", scale.site.site),
+fn told(assessment: &Assessment<'_>) -> String {
+    let reason = assessment.reason.map_or("nothing is known of it", Unpromotable::as_str);
+    match &assessment.detail {
+        Some(detail) => format!("\"{}\": {reason}: {detail}", assessment.site.site),
+        None => format!("\"{}\": {reason}", assessment.site.site),
     }
 }
 
 /// Every site that answered, with exactly what no other one has (report B11).
-fn parted(scales: &[Scale<'_>]) -> String {
-    let sites: Vec<String> = scales
+fn parted(assessments: &[Assessment<'_>]) -> String {
+    let sites: Vec<String> = assessments
         .iter()
-        .filter(|scale| scale.all.is_some())
-        .map(|scale| {
-            let extra = extra(scale, scales);
+        .filter(|assessment| assessment.all.is_some())
+        .map(|assessment| {
+            let extra = extra(assessment, assessments);
             if extra.is_empty() {
-                return format!("\"{}\" has nothing of its own", scale.site.site);
+                return format!("\"{}\" has nothing of its own", assessment.site.site);
             }
-            format!("\"{}\" alone has {}", scale.site.site, counted(&extra))
+            format!("\"{}\" alone has {}", assessment.site.site, counted(&extra))
         })
         .collect();
     format!(
@@ -272,21 +281,25 @@ fn parted(scales: &[Scale<'_>]) -> String {
 }
 
 /// What a site has and no other site that answered.
-fn extra(scale: &Scale<'_>, scales: &[Scale<'_>]) -> GtidSet {
-    let others = scales
+fn extra(assessment: &Assessment<'_>, assessments: &[Assessment<'_>]) -> GtidSet {
+    let others = assessments
         .iter()
-        .filter(|other| other.site.site != scale.site.site)
+        .filter(|other| other.site.site != assessment.site.site)
         .filter_map(|other| other.all.as_ref());
     let others = union(others);
-    scale.all.as_ref().map(|all| all.subtract(&others)).unwrap_or_default()
+    assessment
+        .all
+        .as_ref()
+        .map(|all| all.subtract(&others))
+        .unwrap_or_default()
 }
 
-fn is_writable(scale: &Scale<'_>) -> bool {
-    matches!(scale.site.answer, SurveyAnswer::Answered { writable: true, .. })
+fn is_writable(assessment: &Assessment<'_>) -> bool {
+    matches!(assessment.site.answer, SurveyAnswer::Answered { writable: true, .. })
 }
 
-fn names<'a>(scales: impl Iterator<Item = &'a Scale<'a>>) -> String {
-    let names: Vec<&str> = scales.map(|scale| scale.site.site.as_str()).collect();
+fn names<'a>(assessments: impl Iterator<Item = &'a Assessment<'a>>) -> String {
+    let names: Vec<&str> = assessments.map(|assessment| assessment.site.site.as_str()).collect();
     names.join(", ")
 }
 
@@ -294,22 +307,22 @@ fn wait(reason: EmergencyWaitReason, detail: String) -> Choice {
     Choice::Wait(EmergencyWaiting { reason, detail })
 }
 
-fn status(scale: &Scale<'_>, scales: &[Scale<'_>], chosen: Option<&SiteName>) -> CandidateStatus {
-    let extra = extra(scale, scales);
+fn status(assessment: &Assessment<'_>, assessments: &[Assessment<'_>], chosen: Option<&SiteName>) -> CandidateStatus {
+    let extra = extra(assessment, assessments);
     let text = extra.to_string();
     let count = |set: &GtidSet| u64::try_from(set.count()).unwrap_or(u64::MAX);
-    let passed_over = chosen.is_some_and(|chosen| *chosen != scale.site.site);
+    let passed_over = chosen.is_some_and(|chosen| *chosen != assessment.site.site);
     CandidateStatus {
-        name: scale.site.site.clone(),
-        server_uuid: scale.server_uuid,
-        transaction_count: scale.all.as_ref().map(count),
+        name: assessment.site.site.clone(),
+        server_uuid: assessment.server_uuid,
+        transaction_count: assessment.all.as_ref().map(count),
         extra_gtid: (!extra.is_empty() && text.len() <= LONGEST_SET).then_some(text),
         extra_transaction_count: (!extra.is_empty()).then(|| count(&extra)),
         reason: match chosen {
-            Some(chosen) if *chosen == scale.site.site => None,
-            Some(_) | None => scale.reason.or(passed_over.then_some(Unpromotable::LessPreferred)),
+            Some(chosen) if *chosen == assessment.site.site => None,
+            Some(_) | None => assessment.reason.or(passed_over.then_some(Unpromotable::LessPreferred)),
         },
-        detail: scale.detail.clone(),
-        unapplied_gtid: scale.remembered.to_text(),
+        detail: assessment.detail.clone(),
+        unapplied_gtid: assessment.remembered.to_text(),
     }
 }

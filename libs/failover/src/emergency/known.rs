@@ -8,12 +8,12 @@ use bloodraven_types::emergency::{AckersHeard, CandidateStatus, EmergencyWaiting
 use bloodraven_types::words::EmergencyWaitReason;
 use bloodraven_types::{Group, ServerUuid, SiteName};
 
-use super::scale::{Scale, counted, union, weigh_all};
+use super::assessment::{Assessment, assess_all, counted, union};
 use crate::{durability, healing};
 
 /// Whether the site's answer tells of everything that it ever acknowledged.
-fn tells_all(scale: &Scale<'_>) -> bool {
-    scale.all.is_some() && scale.remembered.unapplied.is_some() && scale.remembered.missing.is_empty()
+fn tells_all(assessment: &Assessment<'_>) -> bool {
+    assessment.all.is_some() && assessment.remembered.unapplied.is_some() && assessment.remembered.missing.is_empty()
 }
 
 /// Whether a look has seen anything that a server could lose and the record does not say yet.
@@ -29,9 +29,11 @@ pub(super) fn remembers_more(now: &[CandidateStatus], recorded: &[CandidateStatu
 }
 
 /// Everything that any site has, or was seen to have in this emergency.
-pub(super) fn ever_seen(scales: &[Scale<'_>]) -> GtidSet {
-    let now = union(scales.iter().filter_map(|scale| scale.all.as_ref()));
-    let before = scales.iter().filter_map(|scale| scale.remembered.unapplied.as_ref());
+pub(super) fn ever_seen(assessments: &[Assessment<'_>]) -> GtidSet {
+    let now = union(assessments.iter().filter_map(|assessment| assessment.all.as_ref()));
+    let before = assessments
+        .iter()
+        .filter_map(|assessment| assessment.remembered.unapplied.as_ref());
     now.union(&union(before))
 }
 
@@ -39,14 +41,14 @@ pub(super) fn ever_seen(scales: &[Scale<'_>]) -> GtidSet {
 pub(super) fn heard(group: &Group, surveyed: &Surveyed) -> Option<AckersHeard> {
     let run = group.status.emergency.as_deref()?;
     let quorum = durability::revocable(group, run.source_site.as_ref()?, run.source_server_uuid?)?;
-    let scales = weigh_all(group, surveyed, true);
-    if gone(group, &scales).is_some() {
+    let assessments = assess_all(group, surveyed, true);
+    if gone(group, &assessments).is_some() {
         return None;
     }
-    let heard: Vec<SiteName> = scales
+    let heard: Vec<SiteName> = assessments
         .iter()
-        .filter(|scale| tells_all(scale) && quorum.ackers.contains(&scale.site.site))
-        .map(|scale| scale.site.site.clone())
+        .filter(|assessment| tells_all(assessment) && quorum.ackers.contains(&assessment.site.site))
+        .map(|assessment| assessment.site.site.clone())
         .collect();
     (heard.len() >= quorum.needed).then(|| AckersHeard {
         heard,
@@ -68,8 +70,10 @@ pub(super) fn committed(group: &Group) -> GtidSet {
 }
 
 /// Where no site has that any more, the server that had acknowledged it has started anew since, and the others have never received it.
-fn gone(group: &Group, scales: &[Scale<'_>]) -> Option<EmergencyWaiting> {
-    let gone = committed(group).subtract(&union(scales.iter().filter_map(|scale| scale.all.as_ref())));
+fn gone(group: &Group, assessments: &[Assessment<'_>]) -> Option<EmergencyWaiting> {
+    let gone = committed(group).subtract(&union(
+        assessments.iter().filter_map(|assessment| assessment.all.as_ref()),
+    ));
     (!gone.is_empty()).then(|| EmergencyWaiting {
         reason: EmergencyWaitReason::AckersSilent,
         detail: format!(
@@ -81,25 +85,25 @@ fn gone(group: &Group, scales: &[Scale<'_>]) -> Option<EmergencyWaiting> {
 
 /// So few ackers tell of everything they acknowledged that some of it may be nowhere else. The old primary itself knows everything, when
 /// it answers (X-ACK-01).
-pub(super) fn unheard(group: &Group, scales: &[Scale<'_>]) -> Option<EmergencyWaiting> {
+pub(super) fn unheard(group: &Group, assessments: &[Assessment<'_>]) -> Option<EmergencyWaiting> {
     let run = group.status.emergency.as_deref()?;
     let source = run.source_site.as_ref()?;
-    if let Some(gone) = gone(group, scales) {
+    if let Some(gone) = gone(group, assessments) {
         return Some(gone);
     }
     let quorum = durability::quorum(group, source)?;
-    let of = |site: &SiteName| scales.iter().find(|scale| scale.site.site == *site);
+    let of = |site: &SiteName| assessments.iter().find(|assessment| assessment.site.site == *site);
     let unknown: Vec<String> = quorum
         .ackers
         .iter()
         .filter(|site| !of(site).is_some_and(tells_all))
         .map(|site| untold(site, of(site)))
         .collect();
-    let knows_itself = of(source).is_some_and(|scale| {
+    let knows_itself = of(source).is_some_and(|assessment| {
         let same = run
             .source_server_uuid
-            .is_none_or(|server| scale.server_uuid == Some(server));
-        scale.all.is_some() && same
+            .is_none_or(|server| assessment.server_uuid == Some(server));
+        assessment.all.is_some() && same
     });
     // The role may have gone on from there since, to a site whose writes it does not know.
     let was_last = healing::last_failover_target(group).is_none_or(|last| last == *source);
@@ -117,11 +121,11 @@ pub(super) fn unheard(group: &Group, scales: &[Scale<'_>]) -> Option<EmergencyWa
     })
 }
 
-fn untold(site: &SiteName, scale: Option<&Scale<'_>>) -> String {
-    match scale.filter(|scale| scale.all.is_some()) {
-        Some(scale) if !scale.remembered.missing.is_empty() => format!(
+fn untold(site: &SiteName, assessment: Option<&Assessment<'_>>) -> String {
+    match assessment.filter(|assessment| assessment.all.is_some()) {
+        Some(assessment) if !assessment.remembered.missing.is_empty() => format!(
             "{site} (its server has started anew and lacks {} that it had received)",
-            counted(&scale.remembered.missing)
+            counted(&assessment.remembered.missing)
         ),
         Some(_) => format!("{site} (its server has started anew, and what it had received and not applied is gone)"),
         None => site.to_string(),
@@ -129,44 +133,46 @@ fn untold(site: &SiteName, scale: Option<&Scale<'_>>) -> String {
 }
 
 /// What `set` lacks of the lost primary's writes and one site has, and which site that is: the target gets it from there.
-pub(super) fn rest(group: &Group, scales: &[Scale<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
-    still_at_source(group, scales, set)
-        .or_else(|| acknowledged(group, scales, set))
-        .or_else(|| surviving(group, scales, set))
+pub(super) fn rest(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
+    still_at_source(group, assessments, set)
+        .or_else(|| acknowledged(group, assessments, set))
+        .or_else(|| surviving(group, assessments, set))
 }
 
 /// What the old primary itself has, where it answers and has everything that the target has. Left to it when a try at that came to
 /// nothing.
-fn still_at_source(group: &Group, scales: &[Scale<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
+fn still_at_source(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
     let run = group.status.emergency.as_deref()?;
     if run.wait_reason == Some(EmergencyWaitReason::RelayNotApplied) {
         return None;
     }
-    let source = scales
+    let source = assessments
         .iter()
-        .find(|scale| Some(&scale.site.site) == run.source_site.as_ref())?;
+        .find(|assessment| Some(&assessment.site.site) == run.source_site.as_ref())?;
     let more = source.executed.subtract(set);
     (source.all.is_some() && source.executed.contains(set) && !more.is_empty())
         .then(|| (source.site.site.clone(), more))
 }
 
 /// What the ackers have of the old primary's own transactions, and the one that has most of what `set` lacks.
-fn acknowledged(group: &Group, scales: &[Scale<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
+fn acknowledged(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
     let run = group.status.emergency.as_deref()?;
     let quorum = durability::quorum(group, run.source_site.as_ref()?)?;
     // What a follower wrote itself was never acknowledged. Everything else counts: the primary may have been lost before the topology
     // manager saw its server, or that it was the primary.
-    let followers = scales
+    let followers = assessments
         .iter()
-        .filter(|scale| Some(&scale.site.site) != run.source_site.as_ref());
-    let own: Vec<ServerUuid> = followers.filter_map(|scale| scale.server_uuid).collect();
-    let lacking = |scale: &Scale<'_>| {
-        let all = scale.all.clone()?;
+        .filter(|assessment| Some(&assessment.site.site) != run.source_site.as_ref());
+    let own: Vec<ServerUuid> = followers.filter_map(|assessment| assessment.server_uuid).collect();
+    let lacking = |assessment: &Assessment<'_>| {
+        let all = assessment.all.clone()?;
         let acknowledged = own.iter().fold(all, |all, own| all.without(own.as_uuid()));
         let more = acknowledged.subtract(set);
-        (!more.is_empty()).then(|| (scale.site.site.clone(), more))
+        (!more.is_empty()).then(|| (assessment.site.site.clone(), more))
     };
-    let ackers = scales.iter().filter(|scale| quorum.ackers.contains(&scale.site.site));
+    let ackers = assessments
+        .iter()
+        .filter(|assessment| quorum.ackers.contains(&assessment.site.site));
     ackers.filter_map(lacking).max_by_key(|(_, more)| more.count())
 }
 
@@ -179,16 +185,16 @@ pub fn has_parted(group: &Group, site: &SiteName) -> bool {
 /// What any other follower still has of the lost primary's own transactions and `set` lacks, where commits wait for no acknowledgement. It
 /// is fetched from one that has no other transactions to give, and left behind when a try at that failed: no client was promised that it
 /// lasts.
-fn surviving(group: &Group, scales: &[Scale<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
+fn surviving(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
     let run = group.status.emergency.as_deref()?;
     let primary = run.source_server_uuid?;
     if durability::wait_count(&group.spec).is_some() || run.wait_reason == Some(EmergencyWaitReason::RelayNotApplied) {
         return None;
     }
-    let followers = scales
-        .iter()
-        .filter(|scale| Some(&scale.site.site) != run.source_site.as_ref() && !has_parted(group, &scale.site.site));
-    let more = followers.map(|scale| (scale.site.site.clone(), scale.executed.subtract(set)));
+    let followers = assessments.iter().filter(|assessment| {
+        Some(&assessment.site.site) != run.source_site.as_ref() && !has_parted(group, &assessment.site.site)
+    });
+    let more = followers.map(|assessment| (assessment.site.site.clone(), assessment.executed.subtract(set)));
     more.filter(|(_, more)| !more.is_empty() && more.without(primary.as_uuid()).is_empty())
         .max_by_key(|(_, more)| more.count())
 }

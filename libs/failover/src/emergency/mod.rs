@@ -8,13 +8,13 @@
 //! choice, the relay log, the gate, the lease and the write. Nothing is skipped and nothing is timed here: the proof comes
 //! in with [`Input::Stopped`], and without it no command to promote is ever derived.
 
+mod assessment;
 mod choice;
 mod choosing;
 mod known;
 mod promoting;
 mod record;
 mod revoking;
-mod scale;
 mod starting;
 
 use bloodraven_types::command::Command;

@@ -42,5 +42,5 @@ mod waiter;
 
 pub use change::OPEN_WITHIN;
 pub use holder::{Action, FenceCause, GuardTimeout, Holder, HolderSettings, Input, PeerAnswer, ServerState};
-pub use promises::{PromiseBook, PromiseRecord};
+pub use promises::{PromiseRecord, Promises};
 pub use waiter::{AckersStopped, Proof, Verdict, Waiter};

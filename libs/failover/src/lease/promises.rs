@@ -16,16 +16,16 @@ pub struct PromiseRecord {
     pub incomplete: bool,
 }
 
-/// The promises of one candidate's sidecar. It answers a request only after [`PromiseBook::record`] is on disk.
+/// The promises of one candidate's sidecar. It answers a request only after [`Promises::record`] is on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PromiseBook {
+pub struct Promises {
     record: PromiseRecord,
     ends: Option<MonotonicTime>,
     /// When a process without an earlier record began.
     began: MonotonicTime,
 }
 
-impl PromiseBook {
+impl Promises {
     /// What the last process left on disk. A promise of it may have been made a moment ago, so it runs in full from now.
     pub fn load(record: PromiseRecord, now: MonotonicTime) -> Self {
         Self {
@@ -99,7 +99,7 @@ mod tests {
     /// X-LEASE-02: consent to an epoch ends promises for older ones, tells how long the last one runs, and is repeatable.
     #[test]
     fn consent_ends_older_promises() {
-        let mut book = PromiseBook::load(PromiseRecord::default(), at(0));
+        let mut book = Promises::load(PromiseRecord::default(), at(0));
         let epoch = LeaseEpoch::new(4);
         assert!(book.promise(at(1_000), epoch, TEN).is_ok());
         let consented = book.consent(at(3_000), epoch.next());
@@ -121,11 +121,11 @@ mod tests {
             incomplete: true,
             ..PromiseRecord::default()
         };
-        let mut book = PromiseBook::load(lost, at(1_000));
+        let mut book = Promises::load(lost, at(1_000));
         assert_eq!(book.count_on_lost(at(3_000), TEN), Duration::from_millis(8_500));
         let consented = book.consent(at(3_000), LeaseEpoch::new(4));
         assert_eq!(consented.promise_runs_for, Duration::from_millis(8_500));
-        let mut again = PromiseBook::load(book.record(), at(4_000));
+        let mut again = Promises::load(book.record(), at(4_000));
         assert_eq!(
             again.count_on_lost(at(4_000), TEN),
             TEN.for_waiter(),
@@ -138,10 +138,10 @@ mod tests {
     /// X-LEASE-02: a restarted sidecar counts its last promise in full again and remembers its consent.
     #[test]
     fn a_restart_forgets_nothing() {
-        let mut book = PromiseBook::load(PromiseRecord::default(), at(0));
+        let mut book = Promises::load(PromiseRecord::default(), at(0));
         book.consent(at(0), LeaseEpoch::new(7));
         assert!(book.promise(at(500), LeaseEpoch::new(7), TEN).is_ok());
-        let mut restarted = PromiseBook::load(book.record(), at(100));
+        let mut restarted = Promises::load(book.record(), at(100));
         assert!(restarted.promise(at(100), LeaseEpoch::new(6), TEN).is_err());
         let consented = restarted.consent(at(100), LeaseEpoch::new(8));
         assert_eq!(consented.promise_runs_for, TEN.for_waiter());

@@ -1,7 +1,7 @@
 //! The margins of the lease: no clock agrees with another, and none is more than 1.5 % fast or slow.
 
 use bloodraven_failover::lease::{
-    Action, GuardTimeout, Holder, Input, PeerAnswer, PromiseBook, PromiseRecord, Verdict, Waiter, change,
+    Action, GuardTimeout, Holder, Input, PeerAnswer, PromiseRecord, Promises, Verdict, Waiter, change,
 };
 use bloodraven_types::{LeaseDuration, LeaseEpoch, MonotonicTime, WriteLease};
 
@@ -59,7 +59,7 @@ fn first_opening((waiter, peer): (u64, u64), held: &WriteLease, promised: Option
         ..held.clone()
     };
     let mut waiting = Waiter::revoked(lease, shows(waiter, 0));
-    let mut book = PromiseBook::load(PromiseRecord::default(), shows(peer, 0));
+    let mut book = Promises::load(PromiseRecord::default(), shows(peer, 0));
     let asked = promised.unwrap_or_default();
     if promised.is_some() {
         book.promise(shows(peer, asked), held.epoch, held.duration).unwrap();

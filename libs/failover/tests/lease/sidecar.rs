@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bloodraven_failover::lease::sidecar::{
-    Event, GuardLook, Left, NoLook, Notice, ServerLook, Sidecar, SiteSettings, Work,
+    Event, GuardLook, NoLook, Notice, PersistedState, ServerLook, Sidecar, SiteSettings, Work,
 };
 use bloodraven_failover::lease::{HolderSettings, Input, PromiseRecord};
 use bloodraven_types::lease::{SidecarAnswer, SidecarRequest};
@@ -38,7 +38,7 @@ fn looked(now: u64, writable: bool, offline_mode: bool) -> Event {
 }
 
 /// One that has just begun beside the server, with what another has left on the disk.
-fn begun(left: Left) -> Sidecar {
+fn begun(left: PersistedState) -> Sidecar {
     let mut sidecar = Sidecar::new(SiteName::from("iad"), left, at(0));
     sidecar.handle(at(0), told(true));
     sidecar
@@ -69,7 +69,7 @@ fn consent(sidecar: &mut Sidecar, now: u64) -> Option<Duration> {
 
 /// One whose server is open and whose renewal was sent at 20 ms.
 fn holding() -> Sidecar {
-    let mut sidecar = begun(Left::default());
+    let mut sidecar = begun(PersistedState::default());
     sidecar.handle(at(5), looked(1, false, false));
     sidecar.handle(at(10), looked(6, true, false));
     renew(&mut sidecar, 20);
@@ -77,7 +77,7 @@ fn holding() -> Sidecar {
 }
 
 fn restarted(sidecar: &Sidecar) -> Sidecar {
-    begun(Left {
+    begun(PersistedState {
         promises: sidecar.kept(),
         shut_out: false,
     })
@@ -86,7 +86,7 @@ fn restarted(sidecar: &Sidecar) -> Sidecar {
 /// A server that refuses the sidecar's login is not called silent: the self-test gives its refusal, until it lets the sidecar in.
 #[test]
 fn a_refused_login_is_told_as_such() {
-    let mut sidecar = begun(Left::default());
+    let mut sidecar = begun(PersistedState::default());
     let refusal = "the server refused \"login\" with 1045: fence at 127.0.0.1:3306: Access denied".to_owned();
     assert!(
         sidecar
@@ -135,7 +135,7 @@ fn what_was_held_is_kept() {
 /// A promise is part of what has to be on disk before it is given, and a consent tells what is left of it. X-LEASE-02
 #[test]
 fn a_promise_is_kept_before_it_is_given() {
-    let mut sidecar = Sidecar::new(SiteName::from("iad"), Left::default(), at(0));
+    let mut sidecar = Sidecar::new(SiteName::from("iad"), PersistedState::default(), at(0));
     assert!(matches!(sidecar.answer(at(0), &promise(4)), SidecarAnswer::Promise(_)));
     let kept = PromiseRecord {
         consented: LeaseEpoch::default(),
@@ -150,7 +150,7 @@ fn a_promise_is_kept_before_it_is_given() {
 /// that is not read back shuts applications out, and they are let in as soon as it is. X-LEASE-01, X-LEASE-03
 #[test]
 fn the_guard_and_the_fence() {
-    let mut found_open = begun(Left::default());
+    let mut found_open = begun(PersistedState::default());
     found_open.handle(at(1), looked(0, true, false));
     assert!(!holds_guard(&found_open.handle(at(2), Event::Tick)));
 
@@ -182,7 +182,7 @@ fn holds_guard(work: &[Work]) -> bool {
 /// A group without a write lease is looked at and never fenced, and its guard's lock is held all the same. X-LEASE-03
 #[test]
 fn without_a_lease_nothing_is_fenced() {
-    let mut sidecar = Sidecar::new(SiteName::from("iad"), Left::default(), at(0));
+    let mut sidecar = Sidecar::new(SiteName::from("iad"), PersistedState::default(), at(0));
     sidecar.handle(at(0), told(false));
     sidecar.handle(at(1), looked(0, true, false));
     for now in (250..60_000).step_by(250) {
@@ -253,9 +253,9 @@ fn a_fence_of_the_guard_is_told() {
 /// Applications that were shut out for a fence which never came about are let in once the lease is held again, and not before. X-OFF-01
 #[test]
 fn shut_out_is_never_for_good() {
-    let mut sidecar = begun(Left {
+    let mut sidecar = begun(PersistedState {
         shut_out: true,
-        ..Left::default()
+        ..PersistedState::default()
     });
     let work = sidecar.handle(at(2), looked(1, true, true));
     assert!(!work.contains(&Work::LetIn), "{work:?}");
@@ -274,7 +274,7 @@ fn an_epoch_that_went_back_is_told() {
     assert!(work.iter().any(renews), "{work:?}");
     assert_eq!(sidecar.kept().consented, LeaseEpoch::new(5));
 
-    let mut peer = begun(Left::default());
+    let mut peer = begun(PersistedState::default());
     assert!(consent(&mut peer, 1).is_some());
     peer.handle(at(2), Event::Lease(Input::Read(Some(older))));
     let went_back = |one: &Work| matches!(one, Work::Say(Notice::EpochWentBack { .. }));
@@ -291,7 +291,7 @@ fn a_missing_record_is_waited_for() {
         incomplete: true,
         ..PromiseRecord::default()
     };
-    let left = Left {
+    let left = PersistedState {
         promises,
         shut_out: false,
     };

@@ -1,6 +1,8 @@
 //! The pre-write gate, and how far an interrupted promotion got, judged on what the servers answer.
 
-use bloodraven_failover::judge::{Answers, Bound, GateShut, Peers, TargetState, gate, peers, promotable, target_state};
+use bloodraven_failover::judge::{
+    Answers, Bound, GateRefusal, Peers, TargetState, gate, peers, promotable, target_state,
+};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::{Reason, SiteRole};
@@ -17,7 +19,7 @@ fn bound(fenced: &GtidSet) -> Bound<'_> {
     }
 }
 
-fn judged(target: &ServerObservation, answers: &Answers, fenced_set: &str) -> Result<Peers, GateShut> {
+fn judged(target: &ServerObservation, answers: &Answers, fenced_set: &str) -> Result<Peers, GateRefusal> {
     let fenced = fenced_set.parse().unwrap();
     gate(
         &groups::orders(),
@@ -29,7 +31,7 @@ fn judged(target: &ServerObservation, answers: &Answers, fenced_set: &str) -> Re
 }
 
 /// The gate with one change of the target or of the answers.
-fn shut(change: impl FnOnce(&mut ServerObservation, &mut Answers)) -> GateShut {
+fn shut(change: impl FnOnce(&mut ServerObservation, &mut Answers)) -> GateRefusal {
     let (mut target, mut answers) = (detached(PDX), fenced());
     change(&mut target, &mut answers);
     judged(&target, &answers, &facts::fenced_set()).unwrap_err()

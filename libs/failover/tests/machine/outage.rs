@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::outage::{Spans, of_emergency, of_planned};
+use bloodraven_failover::outage::{OutageTimes, of_emergency, of_planned};
 use bloodraven_types::{EmergencyFailover, Outcome, Phase, StepState};
 
 use crate::kit::{IAD, PDX, World, at, server};
@@ -18,7 +18,7 @@ fn the_outage_is_between_two_proofs() {
     (promotion.state, promotion.confirmation_time) = (StepState::Confirmed, Some(at(14)));
     run.result.as_mut().unwrap().completion_time = at(20);
     let fence = Some(Duration::from_secs(3));
-    let spans = |fence, outage| Spans { fence, outage };
+    let spans = |fence, outage| OutageTimes { fence, outage };
     assert_eq!(of_planned(&run), spans(fence, Some(Duration::from_secs(1))));
     for outcome in Outcome::ALL.iter().copied() {
         let mut ended = run.clone();
@@ -35,9 +35,9 @@ fn the_outage_is_between_two_proofs() {
     }
     let mut never_fenced = run.clone();
     never_fenced.fence.as_mut().unwrap().apply_time = None;
-    assert_eq!(of_planned(&never_fenced), Spans::default());
+    assert_eq!(of_planned(&never_fenced), OutageTimes::default());
     run.result = None;
-    assert_eq!(of_planned(&run), Spans::default(), "it has not ended");
+    assert_eq!(of_planned(&run), OutageTimes::default(), "it has not ended");
 }
 
 /// An emergency's outage is from the report of the loss to the promotion; one that promoted no site has none. spec: X-OBS-01

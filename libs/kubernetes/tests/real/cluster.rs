@@ -39,7 +39,6 @@ impl Cluster {
     pub(crate) async fn client(&self, identity: &str) -> Client {
         let options = ConnectOptions {
             kubeconfig: Some(self.lab.kubeconfig(identity).unwrap()),
-            context: None,
             program: "test",
         };
         connect(&options).await.unwrap()

@@ -94,6 +94,7 @@ pub(crate) fn plan(
     for folder in [&etcd_dir, &dir, &node.kubeconfig_dir] {
         files::create_private_dir(folder).map_err(|source| LabError::io("create", folder, source))?;
     }
+    files::write_private(&dir.join("openssl.cnf"), OPENSSL_CONFIGURATION.as_bytes())?;
     make_certificates(&dir)?;
     let tokens = format!("{},admin,admin,\"system:masters\"\n", node.admin_token);
     files::write_private(&dir.join("tokens.csv"), tokens.as_bytes())?;
@@ -165,10 +166,12 @@ pub async fn is_ready(client: &Client) -> bool {
     client.request_text(request).await.is_ok_and(|text| text.trim() == "ok")
 }
 
-/// The lab's own certificate authority, the server's certificate, and the key that signs ServiceAccount tokens.
-fn make_certificates(dir: &Path) -> Result<(), LabError> {
-    let config = dir.join("openssl.cnf");
-    files::write_private(&config, OPENSSL_CONFIGURATION.as_bytes())?;
+/// Makes a certificate authority, an API server's certificate, and the key that signs ServiceAccount tokens, as the sections `authority`
+/// and `server` of the folder's `openssl.cnf` say.
+///
+/// # Errors
+/// When openssl fails.
+pub fn make_certificates(dir: &Path) -> Result<(), LabError> {
     let certificate = |name: &str, section: &str, more: &[&str]| -> Result<(), LabError> {
         let mut command = Command::new("openssl");
         command.current_dir(dir).args([

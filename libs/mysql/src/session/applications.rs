@@ -44,7 +44,7 @@ impl MysqlSession {
         let own_users = [&options.user, &options.replication_user];
         let users = OTHER_USERS
             .into_iter()
-            .chain(own_users.into_iter().chain(&options.controllers).map(String::as_str))
+            .chain(own_users.map(String::as_str))
             .map(quoted)
             .collect::<Vec<_>>()
             .join(", ");

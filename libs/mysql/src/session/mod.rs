@@ -16,7 +16,6 @@ use std::time::Duration;
 use bloodraven_ports::DatabaseError;
 use mysql_async::Conn;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::connector::{Connector, SESSION_SETTINGS};
@@ -34,7 +33,6 @@ pub struct MysqlSession {
     connector: Connector,
     identity: SessionIdentity,
     requests: mpsc::Sender<Request>,
-    task: JoinHandle<()>,
     /// When the last answer to an observation was here.
     seen_at: Option<Instant>,
 }
@@ -102,12 +100,11 @@ impl MysqlSession {
             identity: identity.clone(),
         };
         let (requests, receiver) = mpsc::channel(1);
-        let task = worker.spawn(receiver);
+        worker.spawn(receiver);
         Ok(Self {
             connector,
             identity,
             requests,
-            task,
             seen_at: None,
         })
     }

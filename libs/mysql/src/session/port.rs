@@ -285,19 +285,6 @@ impl DatabaseSession for MysqlSession {
     async fn let_in(&mut self) -> Result<(), DatabaseError> {
         self.change("SET GLOBAL offline_mode = OFF").await
     }
-
-    async fn close(self) {
-        let Self {
-            connector,
-            requests,
-            task,
-            ..
-        } = self;
-        drop(requests);
-        // The task has a bound of its own for ending the connection; this only keeps a caller from waiting for a runtime that is going
-        // down.
-        drop(tokio::time::timeout(connector.options.connect_timeout * 2, task).await);
-    }
 }
 
 impl MysqlSession {

@@ -94,7 +94,7 @@ async fn authority_is_given_back() {
     first.release_authority().await.unwrap();
     assert_eq!(second.take_authority().await.unwrap().ended, None);
     let id = second.connection_id();
-    second.close().await;
+    drop(second);
     let mut admin = root(&lab, SOURCE).await;
     eventually("the closed session is gone", async || !is_listed(&mut admin, id).await).await;
     assert_eq!(first.take_authority().await.unwrap().ended, None);

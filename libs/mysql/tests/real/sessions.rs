@@ -52,24 +52,6 @@ async fn applications_are_ended_and_replication_is_not() {
     assert!(left.iter().all(|session| session.user == "root"), "{left:?}");
 }
 
-/// Sessions of the users that the options name as controllers are not an application's.
-#[tokio::test(flavor = "multi_thread")]
-async fn named_controllers_are_not_applications() {
-    let lab = one_server("sessions-named").await;
-    let _application = application(&lab, SOURCE).await;
-    let controllers = vec!["app".to_owned(), "o'neill".to_owned()];
-    let mut session = session_with(
-        &lab,
-        SOURCE,
-        MysqlOptions {
-            controllers,
-            ..options(&lab)
-        },
-    )
-    .await;
-    assert_eq!(session.application_sessions().await.unwrap(), []);
-}
-
 /// A server that answers and refuses is there; one that does not answer is not.
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_is_not_unreachable() {

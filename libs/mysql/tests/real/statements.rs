@@ -75,15 +75,11 @@ async fn a_dropped_session_ends_its_statement() {
     eventually("the statement is gone", async || !is_listed(&mut admin, id).await).await;
 }
 
-/// A session that is dropped or closed between statements leaves the server in good order, and its authority with it.
+/// A session that is dropped between statements leaves the server in good order, and its authority with it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_ends_with_its_value() {
     let lab = one_server("statements-close").await;
     let mut admin = root(&lab, SOURCE).await;
-    let closed = session(&lab, SOURCE).await;
-    let id = closed.connection_id();
-    closed.close().await;
-    eventually("the closed session is gone", async || !is_listed(&mut admin, id).await).await;
     let mut dropped = session(&lab, SOURCE).await;
     dropped.take_authority().await.unwrap();
     let id = dropped.connection_id();

@@ -197,7 +197,6 @@ impl<C: Config> Loader<C> {
         if config.common().instance.is_empty() {
             config.common_mut().instance = host_name(sources);
         }
-        config.derive(&mut found);
         config.common().validate(&mut found);
         config.validate(&mut found);
         for finding in found.findings {

@@ -40,11 +40,6 @@ pub trait Config: Clone + Default + Serialize + DeserializeOwned + Send + Sync +
     /// The shared sections, for the loader.
     fn common_mut(&mut self) -> &mut CommonConfig;
 
-    /// Fills in values that follow from others. Called after the shared sections have done so.
-    fn derive(&mut self, problems: &mut Problems) {
-        let _ = problems;
-    }
-
     /// Adds everything that is wrong with the program's own keys, and asks for the shared ones it needs.
     fn validate(&self, problems: &mut Problems) {
         let _ = problems;

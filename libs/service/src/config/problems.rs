@@ -161,9 +161,4 @@ impl Problems {
             }
         }
     }
-
-    /// Whether nothing was found so far.
-    pub fn is_empty(&self) -> bool {
-        self.findings.is_empty()
-    }
 }

@@ -10,7 +10,7 @@ use futures::StreamExt;
 use uuid::Uuid;
 
 use super::groups::versions;
-use super::role::Role;
+use super::role::ProcessContext;
 use crate::bus::Inbox;
 use crate::world::World;
 
@@ -28,7 +28,7 @@ impl HoldStore for SimHolds {
 }
 
 /// Watches for annotations for one life. The holds of a story stand for as long as it wants, so admission hears of none.
-pub(super) async fn serve(mut role: Role, inbox: Inbox) {
+pub(super) async fn serve(mut role: ProcessContext, inbox: Inbox) {
     let world = role.world.clone();
     let ids = move || RunId::new(Uuid::from_u64_pair(role.random.next(), role.random.next()));
     let requests = Requests::new(world.bus(), ids);

@@ -10,7 +10,7 @@ use bloodraven_controllers::{CancelFlag, GivenCommand};
 use bloodraven_types::{Command, Fact, GroupKey, RunRef};
 
 use super::commands;
-use super::role::Role;
+use super::role::ProcessContext;
 use crate::bus::Inbox;
 use crate::cache::SimCaches;
 use crate::clock::SimClock;
@@ -46,7 +46,7 @@ impl Work for Promoter {
 }
 
 /// One life of it.
-pub(super) async fn serve(role: Role, inbox: Inbox) {
+pub(super) async fn serve(role: ProcessContext, inbox: Inbox) {
     let caches = SimCaches::of(&role.world);
     let ctx = CacheContext {
         cache: caches.clone(),

@@ -15,7 +15,7 @@ use bloodraven_types::{Command, Fact, RunRef};
 use futures::StreamExt;
 use futures::future::ready;
 
-use super::role::Role;
+use super::role::ProcessContext;
 use super::writer::deliveries;
 use crate::bus::{Body, Inbox, SimBus};
 use crate::clock::SimClock;
@@ -30,7 +30,7 @@ use crate::world::World;
 pub(super) type SimTopologyManager = TopologyManager<SimDatabase, SimStore, SimClock, SimBus, SimSidecars>;
 
 /// Serves commands for one life. A planned run and an emergency have a loop each.
-pub(super) async fn serve<W: Work>(role: Role, inbox: Inbox, work: W) {
+pub(super) async fn serve<W: Work>(role: ProcessContext, inbox: Inbox, work: W) {
     let bus = role.world.bus();
     let mut mailboxes = Mailboxes::default();
     let post = |(body, redelivered, receipt): (Body, bool, _)| {

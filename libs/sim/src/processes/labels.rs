@@ -8,7 +8,7 @@ use bloodraven_types::{Group, GroupKey, SiteName};
 use futures::FutureExt;
 
 use super::groups::look_after;
-use super::role::Role;
+use super::role::ProcessContext;
 use crate::bus::Inbox;
 use crate::publication::SimPublication;
 
@@ -28,7 +28,7 @@ impl NodeTaints for SimPublication {
 }
 
 /// One life of the process.
-pub(super) async fn follow(role: Role, inbox: Inbox) {
+pub(super) async fn follow(role: ProcessContext, inbox: Inbox) {
     let world = role.world;
     look_after(
         &world,

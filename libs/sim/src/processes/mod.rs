@@ -30,13 +30,13 @@ pub use role::{
 };
 pub use writer::SimRecordWriter;
 
-use crate::bus::{Hears, Inbox};
+use crate::bus::{Inbox, Subscription};
 use crate::cache::SimCaches;
 use crate::random::Random;
 use crate::world::World;
 use commands::SimTopologyManager;
 use process::Process;
-pub(crate) use role::{Role, sidecar_of};
+pub(crate) use role::{ProcessContext, sidecar_of};
 
 /// The processes of a deployment.
 pub struct Processes {
@@ -63,10 +63,10 @@ impl Processes {
             random,
             roles: Vec::new(),
         };
-        processes.hearing(STATUS_WRITER, Hears::Facts, |role, inbox| {
+        processes.hearing(STATUS_WRITER, Subscription::Facts, |role, inbox| {
             Box::pin(writer::run(role, inbox))
         });
-        processes.hearing(ADMISSION, Hears::Changes, |role, inbox| {
+        processes.hearing(ADMISSION, Subscription::Changes, |role, inbox| {
             Box::pin(admission::serve(role, inbox))
         });
         processes.carrying_out(FENCER, World::fencer);
@@ -75,16 +75,16 @@ impl Processes {
         let commanded = processes.role(PROBER);
         let commands = commanded
             .world
-            .listen(Hears::Commands(<SimTopologyManager as Work>::COMMANDS));
+            .listen(Subscription::Commands(<SimTopologyManager as Work>::COMMANDS));
         processes.carrying_out(PUBLISHER, World::publisher);
         if world.group().spec.dragonfly.is_some() {
-            let commands = Hears::Commands(caches::Promoter::COMMANDS);
+            let commands = Subscription::Commands(caches::Promoter::COMMANDS);
             processes.hearing(DRAGONFLY_PROMOTER, commands, |role, inbox| {
                 Box::pin(caches::serve(role, inbox))
             });
         }
         processes.managing(commanded, commands);
-        processes.hearing(LABELS, Hears::Changes, |role, inbox| {
+        processes.hearing(LABELS, Subscription::Changes, |role, inbox| {
             Box::pin(labels::follow(role, inbox))
         });
         if world.group().spec.write_lease.enabled {
@@ -122,8 +122,8 @@ impl Processes {
         }
     }
 
-    fn role(&mut self, name: &'static str) -> Role {
-        Role {
+    fn role(&mut self, name: &'static str) -> ProcessContext {
+        ProcessContext {
             world: self.world.seen_by(name),
             plan: self.plan.clone(),
             random: self.random.fork(),
@@ -134,8 +134,8 @@ impl Processes {
     fn hearing(
         &mut self,
         name: &'static str,
-        hears: Hears,
-        life: impl Fn(Role, Inbox) -> LocalBoxFuture<'static, ()> + 'static,
+        hears: Subscription,
+        life: impl Fn(ProcessContext, Inbox) -> LocalBoxFuture<'static, ()> + 'static,
     ) {
         let role = self.role(name);
         let inbox = role.world.listen(hears);
@@ -145,9 +145,9 @@ impl Processes {
     }
 
     /// The topology manager: one process that looks after the group, and carries out commands in the role `commanded`.
-    fn managing(&mut self, commanded: Role, commands: Inbox) {
+    fn managing(&mut self, commanded: ProcessContext, commands: Inbox) {
         let role = self.role(TOPOLOGY_MANAGER);
-        let changes = role.world.listen(Hears::Changes);
+        let changes = role.world.listen(Subscription::Changes);
         let inboxes = vec![commands.clone(), changes.clone()];
         let life = move |role| -> LocalBoxFuture<'static, ()> {
             let commanded = (commanded.clone(), commands.clone());
@@ -157,7 +157,7 @@ impl Processes {
     }
 
     fn carrying_out<W: Work>(&mut self, name: &'static str, work: fn(&World) -> W) {
-        self.hearing(name, Hears::Commands(W::COMMANDS), move |role, inbox| {
+        self.hearing(name, Subscription::Commands(W::COMMANDS), move |role, inbox| {
             let work = work(&role.world);
             Box::pin(commands::serve(role, inbox, work))
         });
@@ -200,7 +200,7 @@ const LIVELY: Duration = Duration::from_secs(4);
 const CALM: u32 = 40;
 
 /// Clients that try every site.
-async fn write(mut role: Role, pause: RangeInclusive<Duration>) {
+async fn write(mut role: ProcessContext, pause: RangeInclusive<Duration>) {
     loop {
         let pause = role.random.duration(&pause);
         let lively = {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 
 use super::control::Control;
-use super::role::Role;
+use super::role::ProcessContext;
 use crate::bus::Inbox;
 use crate::journal::Event;
 use crate::time::Sleep;
@@ -20,11 +20,11 @@ const LEADERSHIP: Duration = Duration::from_secs(8);
 const FORMER_AWAITS: u64 = 4;
 
 /// Makes the future of a life.
-type Make = Box<dyn Fn(Role) -> LocalBoxFuture<'static, ()>>;
+type Make = Box<dyn Fn(ProcessContext) -> LocalBoxFuture<'static, ()>>;
 
 /// One process, life after life.
 pub(super) struct Process {
-    role: Role,
+    role: ProcessContext,
     inboxes: Vec<Inbox>,
     make: Make,
     life: Option<LocalBoxFuture<'static, ()>>,
@@ -49,7 +49,7 @@ struct Former {
 }
 
 impl Process {
-    pub(super) fn new(role: Role, inboxes: Vec<Inbox>, make: Make) -> Self {
+    pub(super) fn new(role: ProcessContext, inboxes: Vec<Inbox>, make: Make) -> Self {
         role.world.state().processes.insert(role.name, Control::default());
         Self {
             role,
@@ -128,7 +128,7 @@ impl Future for Process {
             }
             if self.life.is_none() {
                 self.inboxes.iter().for_each(Inbox::begin);
-                let role = Role {
+                let role = ProcessContext {
                     random: self.role.random.fork(),
                     ..self.role.clone()
                 };

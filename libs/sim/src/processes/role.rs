@@ -55,7 +55,7 @@ pub struct Plan {
 
 /// What one process works with.
 #[derive(Clone)]
-pub(crate) struct Role {
+pub(crate) struct ProcessContext {
     pub(crate) world: World,
     pub(crate) plan: Plan,
     pub(crate) random: Random,

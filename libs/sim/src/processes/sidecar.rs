@@ -15,7 +15,7 @@ use bloodraven_types::{LeaseEpoch, MonotonicTime, SiteName};
 use futures::FutureExt;
 use futures::stream::unfold;
 
-use super::role::Role;
+use super::role::ProcessContext;
 use crate::clock::SimClock;
 use crate::held_up::SIDECAR;
 use crate::mutant::Mutant;
@@ -57,7 +57,7 @@ struct Mistaken {
 }
 
 /// Stands beside the site's server for one life.
-pub(super) async fn stand_beside(role: Role, site: SiteName) {
+pub(super) async fn stand_beside(role: ProcessContext, site: SiteName) {
     let world = role.world;
     let queue = SidecarListener::open(world.clone(), site.clone());
     let left = world.state().disks.get(&site).copied().unwrap_or_default();

@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::commands;
 use super::groups::look_after;
-use super::role::Role;
+use super::role::ProcessContext;
 use crate::bus::Inbox;
 use crate::journal::Event;
 use crate::mutant::Mutant;
@@ -32,7 +32,10 @@ impl Presence for PresenceAnswers {
 }
 
 /// One life of the process: the tasks of the group, and the one that carries out commands, which holds them against what those see and do.
-pub(super) async fn serve((mut role, changes): (Role, Inbox), (commanded, commands): (Role, Inbox)) {
+pub(super) async fn serve(
+    (mut role, changes): (ProcessContext, Inbox),
+    (commanded, commands): (ProcessContext, Inbox),
+) {
     let world = role.world.clone();
     let shared = (Steps::default(), LatestProbes::default());
     let believes = world.state().errs(Mutant::ToldLossBelieved);
@@ -48,7 +51,7 @@ pub(super) async fn serve((mut role, changes): (Role, Inbox), (commanded, comman
 }
 
 fn begin(
-    role: &mut Role,
+    role: &mut ProcessContext,
     (steps, latest_probes): &(Steps, LatestProbes),
     owner: &str,
     feed: &mut GroupFeed,

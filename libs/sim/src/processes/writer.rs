@@ -14,7 +14,7 @@ use bloodraven_types::{Group, SiteName, SiteState};
 use futures::future::{pending, ready};
 use futures::{FutureExt, Stream, StreamExt, stream};
 
-use super::role::{Role, TOPOLOGY_MANAGER};
+use super::role::{ProcessContext, TOPOLOGY_MANAGER};
 use crate::bus::{Body, Inbox, SimBus};
 use crate::clock::SimClock;
 use crate::journal::Event;
@@ -116,7 +116,7 @@ impl LaterReceipt for Acknowledgement {
 }
 
 /// Keeps the records for one life, with the loop that ships. What comes while it is busy waits in the memory of the process.
-pub(super) async fn run(role: Role, inbox: Inbox) {
+pub(super) async fn run(role: ProcessContext, inbox: Inbox) {
     let world = &role.world;
     let input = |(body, _, receipt): (Body, bool, Acknowledgement)| match body {
         Body::Changed(group) => Some(RecordInput::Changed(group)),

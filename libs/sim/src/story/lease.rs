@@ -7,7 +7,7 @@ use bloodraven_types::SiteName;
 use bloodraven_types::words::EmergencyPhase;
 
 use super::disturbance::{Disturbance, OnApi, OnObject, OnProcess, OnServer, What, When};
-use super::script::{Plot, Script, some_work};
+use super::script::{Plot, Script, one_of, some_work};
 use crate::network::Node;
 use crate::processes::{LAG_WATCHER, PROBER, PROMOTER, STATUS_WRITER, TOPOLOGY_MANAGER, sidecar_of};
 use crate::random::Random;
@@ -102,12 +102,6 @@ impl Script {
         }
         script
     }
-}
-
-fn one_of<T: Copy>(random: &mut Random, all: &[T], fallback: T) -> T {
-    let length = u64::try_from(all.len()).unwrap_or(1);
-    let chosen = usize::try_from(random.below(length)).unwrap_or_default();
-    all.get(chosen).copied().unwrap_or(fallback)
 }
 
 fn site(name: &str) -> Node {

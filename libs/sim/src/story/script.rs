@@ -274,7 +274,7 @@ impl fmt::Display for Script {
     }
 }
 
-fn one_of<T: Copy>(random: &mut Random, all: &[T], fallback: T) -> T {
+pub(super) fn one_of<T: Copy>(random: &mut Random, all: &[T], fallback: T) -> T {
     let length = u64::try_from(all.len()).unwrap_or(1);
     let chosen = usize::try_from(random.below(length)).unwrap_or_default();
     all.get(chosen).copied().unwrap_or(fallback)

@@ -72,7 +72,7 @@ fn words(event: &Event) -> (String, String) {
             "fact".to_owned(),
             format!("< {} (revision {}) {}", fact.name(), about.revision, of_fact(fact)),
         ),
-        Event::Ordered {
+        Event::Commanded {
             about,
             attempt,
             command,
@@ -209,7 +209,7 @@ fn is_telling(event: &Event) -> bool {
         Event::Wrote { .. }
         | Event::Conflicted { .. }
         | Event::Told(..)
-        | Event::Ordered { .. }
+        | Event::Commanded { .. }
         | Event::Announced(..)
         | Event::Emitted(..)
         | Event::Logged(_)

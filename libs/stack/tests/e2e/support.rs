@@ -238,7 +238,8 @@ pub(crate) async fn catch_up(stack: &Stack, site: &str, primary: &str) -> TestRe
     Err(format!("{site} does not catch up with {primary}").into())
 }
 
-async fn set_delay(stack: &Stack, site: &str, seconds: u32) -> TestResult {
+/// Lets a replica apply everything this many seconds late.
+pub(crate) async fn set_delay(stack: &Stack, site: &str, seconds: u32) -> TestResult {
     let change = format!("CHANGE REPLICATION SOURCE TO SOURCE_DELAY = {seconds}");
     // Convergence starts a stopped replica again, and may do so between two of these statements.
     eventually("the delay", SOON, async || {

@@ -49,46 +49,8 @@ pub(super) fn prepare(layout: &Layout) -> anyhow::Result<String> {
         files::create_dir(path.parent().unwrap_or(&own))?;
         files::write_private(&path, content.as_bytes())?;
     }
-    make_certificates(&own.join("etc/kubernetes"))?;
+    bloodraven_lab::make_kube_certificates(&own.join("etc/kubernetes"))?;
     Ok(token)
-}
-
-/// An authority, the API server's certificate, and the key that signs the tokens of service accounts.
-fn make_certificates(dir: &Path) -> anyhow::Result<()> {
-    let certificate = |name: &str, section: &str, signer: &[&str]| {
-        let mut command = Command::new("openssl");
-        command
-            .current_dir(dir)
-            .args(["req", "-x509", "-config", "openssl.cnf", "-extensions", section]);
-        command.args([
-            "-days",
-            "365",
-            "-newkey",
-            "ec",
-            "-pkeyopt",
-            "ec_paramgen_curve:P-256",
-            "-nodes",
-        ]);
-        command.args(["-subj", &format!("/CN={name}")]).args(signer);
-        run(
-            PART,
-            command.args(["-keyout", &format!("{name}.key"), "-out", &format!("{name}.crt")]),
-        )
-    };
-    certificate("ca", "authority", &[])?;
-    certificate("apiserver", "server", &["-CA", "ca.crt", "-CAkey", "ca.key"])?;
-    let mut key = Command::new("openssl");
-    key.current_dir(dir).args([
-        "ecparam",
-        "-name",
-        "prime256v1",
-        "-genkey",
-        "-noout",
-        "-out",
-        "service-accounts.key",
-    ]);
-    run(PART, &mut key)?;
-    Ok(())
 }
 
 /// The image of a program that does nothing but end what others have left, as an archive.

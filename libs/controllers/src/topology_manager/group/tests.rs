@@ -18,7 +18,7 @@ use crate::common::probe;
 
 /// Is asked at once, and notes how much news waits then.
 struct Asked {
-    news: mpsc::Sender<News>,
+    news: mpsc::Sender<SiteUpdate>,
     waiting: Arc<Mutex<Option<usize>>>,
 }
 
@@ -51,8 +51,8 @@ fn a_question_is_answered_before_news() {
     let (_sender, group) = watch::channel(Arc::clone(&first));
     let (sender, news) = mpsc::channel(NEWS);
     while sender.capacity() > 0 {
-        let what = What::Guard(None);
-        let piece = News {
+        let what = SiteChange::Guard(None);
+        let piece = SiteUpdate {
             site: "iad".into(),
             what,
         };
@@ -74,7 +74,7 @@ fn a_question_is_answered_before_news() {
 }
 
 /// What the status says of the first two sites after a look at each, and after that news of the first.
-fn status_after(changes: [fn(&mut Server); 2], news: Option<What>) -> Vec<SiteStatus> {
+fn status_after(changes: [fn(&mut Server); 2], news: Option<SiteChange>) -> Vec<SiteStatus> {
     let world = Setting::new(1).build();
     let first = Arc::new(world.group());
     let (_sender, group) = watch::channel(Arc::clone(&first));
@@ -96,14 +96,14 @@ fn status_after(changes: [fn(&mut Server); 2], news: Option<What>) -> Vec<SiteSt
             divergent: None,
             detail: None,
         };
-        let what = What::Converged(SOURCE.into(), converged);
-        topology.take_in(News {
+        let what = SiteChange::Converged(SOURCE.into(), converged);
+        topology.take_in(SiteUpdate {
             site: site.into(),
             what,
         });
     }
     if let Some(what) = news {
-        topology.take_in(News {
+        topology.take_in(SiteUpdate {
             site: TARGET.into(),
             what,
         });
@@ -150,9 +150,9 @@ fn a_former_primary_proves_no_loss() {
             divergent: Some(divergent),
             detail: None,
         };
-        topology.take_in(News {
+        topology.take_in(SiteUpdate {
             site: PEER.into(),
-            what: What::Converged(primary.into(), converged),
+            what: SiteChange::Converged(primary.into(), converged),
         });
         let sites = topology.update(&first).sites;
         let peer = sites.into_iter().find(|site| site.name == PEER).unwrap();
@@ -226,9 +226,9 @@ fn what_stands_is_told() {
         divergent: None,
         detail: None,
     };
-    topology.take_in(News {
+    topology.take_in(SiteUpdate {
         site: PEER.into(),
-        what: What::Converged(SOURCE.into(), purged),
+        what: SiteChange::Converged(SOURCE.into(), purged),
     });
     let request = RecloneRequest::parse(&format!("{PEER}:confirm=orders")).unwrap();
     let survey = reclone::Survey {
@@ -257,7 +257,7 @@ fn what_stands_is_told() {
 #[test]
 fn the_end_of_a_certificate_is_in_the_status() {
     let end = Timestamp::from_unix_seconds(2_000_000_000);
-    let sites = status_after([|_| {}, |_| {}], Some(What::Certificate(end)));
+    let sites = status_after([|_| {}, |_| {}], Some(SiteChange::Certificate(end)));
     assert_eq!(
         (sites[0].sidecar_certificate_end, sites[1].sidecar_certificate_end),
         (Some(end), None)

@@ -26,7 +26,7 @@ pub use settings::SiteSettings;
 use self::epochs::Epochs;
 use self::guard::Guard;
 use self::selftest::{REHEARSE_AGAIN, REHEARSE_EVERY, SelfTest};
-use super::{Action, GuardTimeout, Holder, Input, PromiseBook, PromiseRecord, ServerState, change};
+use super::{Action, GuardTimeout, Holder, Input, PromiseRecord, Promises, ServerState, change};
 
 /// How long a rehearsal may take.
 const REHEARSED_WITHIN: Duration = Duration::from_secs(5);
@@ -35,7 +35,7 @@ const WITHOUT_LEASE_SECONDS: u32 = 60;
 
 /// What an earlier process left on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Left {
+pub struct PersistedState {
     /// Its promises and consents.
     pub promises: PromiseRecord,
     /// Whether it shut applications out.
@@ -58,7 +58,7 @@ pub struct Sidecar {
     site: SiteName,
     told: Option<SiteSettings>,
     holder: Option<Holder>,
-    book: PromiseBook,
+    book: Promises,
     test: SelfTest,
     next_rehearsal: MonotonicTime,
     under_way: UnderWay,
@@ -72,12 +72,12 @@ pub struct Sidecar {
 
 impl Sidecar {
     /// A sidecar that has just started.
-    pub fn new(site: SiteName, left: Left, now: MonotonicTime) -> Self {
+    pub fn new(site: SiteName, left: PersistedState, now: MonotonicTime) -> Self {
         Self {
             site,
             told: None,
             holder: None,
-            book: PromiseBook::load(left.promises, now),
+            book: Promises::load(left.promises, now),
             test: SelfTest::default(),
             next_rehearsal: now,
             under_way: UnderWay::default(),

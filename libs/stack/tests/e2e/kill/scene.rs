@@ -8,8 +8,7 @@ use bloodraven_failover::claim::{self, Claim};
 use bloodraven_messages::latest::{Message, Payload};
 use bloodraven_stack::lab::ProcessName;
 use bloodraven_stack::{Gate, Program, Stack};
-use bloodraven_types::words::ConvergenceState;
-use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, RunId, SiteState};
+use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, RunId};
 use mysql_async::prelude::Queryable;
 
 /// How long the group may take until the next run can begin.
@@ -54,7 +53,9 @@ impl<'a> Scene<'a> {
         let source = stack.active_site().await?;
         let what = format!("{source} being active and everybody replicating from it");
         stack
-            .wait_until(&what, SETTLE_BUDGET, |group| is_settled(group, &source))
+            .wait_until(&what, SETTLE_BUDGET, |group| {
+                bloodraven_stack::is_followed(group, &source)
+            })
             .await?;
         // Whom a frozen topology manager has left behind for 40 s is not admitted before it has caught up.
         let sites = stack.lab().sites().iter().map(|node| node.site.as_str());
@@ -172,21 +173,6 @@ pub(crate) async fn regain_quorum(stack: &Stack) -> Result<(), Failure> {
         stack.lab().start(&ProcessName::Nats(number)).await?;
     }
     Ok(())
-}
-
-fn is_settled(group: &Group, source: &str) -> bool {
-    let active = group
-        .status
-        .active_site
-        .as_ref()
-        .is_some_and(|site| site.as_str() == source);
-    let follows = |site: &bloodraven_types::group::SiteStatus| {
-        site.state == SiteState::ReadOnly
-            && site.replicating
-            && site.source_convergence_state == Some(ConvergenceState::Converged)
-    };
-    let sites = &group.status.sites;
-    active && sites.len() == group.spec.sites.len() && sites.iter().all(|site| site.name == source || follows(site))
 }
 
 /// The bus knows of the runs that were asked for and of no other, and no record of a run went back. What was said while

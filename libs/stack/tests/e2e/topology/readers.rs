@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bloodraven_stack::{Stack, StackOptions};
 use serde_json::{Value, json};
 
-use crate::support::{RUN, SOON, TestResult, as_root, ask, end, eventually, is_active};
+use crate::support::{RUN, SOON, TestResult, as_root, ask, end, eventually, is_active, set_delay};
 
 /// Replicas are labelled for readers once they are known to follow the primary closely, and the primary is not. A replica that
 /// falls further behind than readers may find it loses the label and gets it back once it has caught up; one that turns out to
@@ -18,9 +18,9 @@ async fn readers_are_sent_to_close_followers_only() -> TestResult {
     let ledger = stack.start_ledger().await?;
     are_read_from(&stack, &["ord", "pdx"]).await?;
 
-    delayed(&stack, 3600).await?;
+    set_delay(&stack, "ord", 3600).await?;
     are_read_from(&stack, &["pdx"]).await?;
-    delayed(&stack, 0).await?;
+    set_delay(&stack, "ord", 0).await?;
     are_read_from(&stack, &["ord", "pdx"]).await?;
 
     let run = ask(&stack, "pdx").await?;
@@ -67,22 +67,6 @@ async fn are_read_from(stack: &Stack, sites: &[&str]) -> TestResult {
         } else {
             Err(format!("{found:?}").into())
         }
-    })
-    .await
-}
-
-/// Lets `ord` apply everything this many seconds late.
-async fn delayed(stack: &Stack, seconds: u32) -> TestResult {
-    let change = format!("CHANGE REPLICATION SOURCE TO SOURCE_DELAY = {seconds}");
-    // Convergence starts a stopped replica again, and may do so between two of these statements.
-    eventually("the delay", SOON, async || {
-        as_root(
-            stack,
-            "ord",
-            &["STOP REPLICA SQL_THREAD", &change, "START REPLICA SQL_THREAD"],
-        )
-        .await?;
-        Ok(Some(()))
     })
     .await
 }

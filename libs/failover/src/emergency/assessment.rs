@@ -1,4 +1,4 @@
-//! One site of a survey as it is weighed: what it has, what it is remembered to have received, and why it cannot be promoted.
+//! One site of a survey as it is assessed: what it has, what it is remembered to have received, and why it cannot be promoted.
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{Consent, SurveyAnswer, Surveyed, SurveyedSite};
@@ -10,8 +10,8 @@ use crate::reclone;
 /// The longest set that the status repeats, in bytes; a longer one is told by its count (report B07).
 pub(super) const LONGEST_SET: usize = 16 * 1024;
 
-/// One site as it is weighed.
-pub(super) struct Scale<'a> {
+/// One site as it is assessed.
+pub(super) struct Assessment<'a> {
     pub(super) site: &'a SurveyedSite,
     /// Received or executed; nothing when it did not answer or cannot be read.
     pub(super) all: Option<GtidSet>,
@@ -25,7 +25,7 @@ pub(super) struct Scale<'a> {
     pub(super) is_outdated: bool,
 }
 
-impl Scale<'_> {
+impl Assessment<'_> {
     /// Whether its applier has stopped before the end of what it has received.
     pub(super) fn cannot_apply(&self) -> bool {
         let has_failed = matches!(
@@ -39,17 +39,17 @@ impl Scale<'_> {
     }
 }
 
-pub(super) fn weigh_all<'a>(group: &Group, surveyed: &'a Surveyed, stopped: bool) -> Vec<Scale<'a>> {
-    let scales = surveyed.sites.iter().map(|site| {
-        let mut scale = weigh(group, site, stopped);
-        scale.remembered = Remembered::of(group, &scale);
-        scale
+pub(super) fn assess_all<'a>(group: &Group, surveyed: &'a Surveyed, stopped: bool) -> Vec<Assessment<'a>> {
+    let assessments = surveyed.sites.iter().map(|site| {
+        let mut assessment = assess(group, site, stopped);
+        assessment.remembered = Remembered::of(group, &assessment);
+        assessment
     });
-    scales.collect()
+    assessments.collect()
 }
 
-fn weigh<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Scale<'a> {
-    let mut scale = Scale {
+fn assess<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Assessment<'a> {
+    let mut assessment = Assessment {
         site,
         all: None,
         executed: GtidSet::new(),
@@ -68,48 +68,48 @@ fn weigh<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Scale<'a> 
             applier_error,
             heard_source: _,
         } => {
-            scale.server_uuid = Some(*server_uuid);
-            scale.detail.clone_from(applier_error);
+            assessment.server_uuid = Some(*server_uuid);
+            assessment.detail.clone_from(applier_error);
             (executed, received, *writable)
         }
         SurveyAnswer::Silent { detail } => {
-            scale.reason = Some(Unpromotable::Silent);
-            scale.detail = Some(detail.clone());
-            return scale;
+            assessment.reason = Some(Unpromotable::Silent);
+            assessment.detail = Some(detail.clone());
+            return assessment;
         }
     };
     match (executed.parse::<GtidSet>(), received.parse::<GtidSet>()) {
         (Ok(executed), _) if reclone::has_no_data(group, &site.site, &executed) => {
-            scale.reason = Some(Unpromotable::Recloning);
+            assessment.reason = Some(Unpromotable::Recloning);
         }
         (Ok(executed), Ok(received)) => {
-            scale.all = Some(executed.union(&received));
-            scale.executed = executed;
+            assessment.all = Some(executed.union(&received));
+            assessment.executed = executed;
         }
         (Err(error), _) | (Ok(_), Err(error)) => {
-            scale.reason = Some(Unpromotable::InvalidGTID);
-            scale.detail = Some(error.to_string());
+            assessment.reason = Some(Unpromotable::InvalidGTID);
+            assessment.detail = Some(error.to_string());
         }
     }
-    scale.reason = match (site.role, writable, scale.reason) {
+    assessment.reason = match (site.role, writable, assessment.reason) {
         (SiteRole::DisasterRecovery | SiteRole::ReadOnly, _, _) => Some(Unpromotable::Role),
         (SiteRole::PrimaryCandidate, true, _) => Some(Unpromotable::Writable),
         (SiteRole::PrimaryCandidate, false, Some(reason)) => Some(reason),
-        (SiteRole::PrimaryCandidate, false, None) => consent(&site.consent, stopped, &mut scale.detail),
+        (SiteRole::PrimaryCandidate, false, None) => consent(&site.consent, stopped, &mut assessment.detail),
     };
-    if scale.reason.is_none()
-        && let Some(detail) = outdated(group, &scale)
+    if assessment.reason.is_none()
+        && let Some(detail) = outdated(group, &assessment)
     {
-        scale.reason = Some(Unpromotable::Recloning);
-        scale.detail = Some(detail);
-        scale.is_outdated = true;
+        assessment.reason = Some(Unpromotable::Recloning);
+        assessment.detail = Some(detail);
+        assessment.is_outdated = true;
     }
-    scale
+    assessment
 }
 
 /// What a site lacks that could not follow the lost primary any more: a part of the group's data that may be days old.
-fn outdated(group: &Group, scale: &Scale<'_>) -> Option<String> {
-    let name = &scale.site.site;
+fn outdated(group: &Group, assessment: &Assessment<'_>) -> Option<String> {
+    let name = &assessment.site.site;
     let run = group.status.emergency.as_deref();
     let is_source = run.is_some_and(|run| run.source_site.as_ref() == Some(name));
     let mut sites = group.status.sites.iter();
@@ -118,7 +118,7 @@ fn outdated(group: &Group, scale: &Scale<'_>) -> Option<String> {
         return None;
     }
     let primary = run.and_then(|run| run.source_gtid_set.as_deref()?.parse::<GtidSet>().ok());
-    let lacks = primary.unwrap_or_default().subtract(scale.all.as_ref()?);
+    let lacks = primary.unwrap_or_default().subtract(assessment.all.as_ref()?);
     let what = match lacks.count() {
         0 => "a part of the group's data".to_owned(),
         _ => format!("{} of the lost primary", counted(&lacks)),
@@ -169,13 +169,13 @@ pub(super) struct Remembered {
 
 impl Remembered {
     /// What the record remembers of the site, and what this look adds.
-    fn of(group: &Group, scale: &Scale<'_>) -> Self {
+    fn of(group: &Group, assessment: &Assessment<'_>) -> Self {
         let run = group.status.emergency.as_deref();
-        let earlier = run.and_then(|run| run.candidates.iter().find(|known| known.name == scale.site.site));
+        let earlier = run.and_then(|run| run.candidates.iter().find(|known| known.name == assessment.site.site));
         let before: Option<GtidSet> = earlier
             .and_then(|known| known.unapplied_gtid.as_deref())
             .and_then(|text| text.parse().ok());
-        let Some(all) = &scale.all else {
+        let Some(all) = &assessment.all else {
             return Self {
                 unapplied: before,
                 missing: GtidSet::new(),
@@ -183,14 +183,17 @@ impl Remembered {
         };
         let missing = before.as_ref().map(|before| before.subtract(all)).unwrap_or_default();
         // A server without a single transaction has nothing to remember, whatever it has heard.
-        let heard = matches!(scale.site.answer, SurveyAnswer::Answered { heard_source: true, .. }) && !all.is_empty();
+        let heard = matches!(
+            assessment.site.answer,
+            SurveyAnswer::Answered { heard_source: true, .. }
+        ) && !all.is_empty();
         let ever = match (before, heard) {
             (Some(before), true) => Some(before.union(all)),
             (None, true) => Some(all.clone()),
             (before, false) => before,
         };
         Self {
-            unapplied: ever.map(|ever| ever.subtract(&scale.executed)),
+            unapplied: ever.map(|ever| ever.subtract(&assessment.executed)),
             missing,
         }
     }

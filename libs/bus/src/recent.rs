@@ -18,7 +18,7 @@ const MANY: usize = 256;
 
 /// The latest message of each name about each state of a run.
 #[derive(Debug, Default)]
-pub(crate) struct Said(Mutex<HashMap<(RunId, Revision, &'static str), Sent>>);
+pub(crate) struct RecentMessages(Mutex<HashMap<(RunId, Revision, &'static str), Sent>>);
 
 #[derive(Debug)]
 struct Sent {
@@ -27,17 +27,17 @@ struct Sent {
     at: Instant,
 }
 
-impl Said {
+impl RecentMessages {
     /// The id by which the stream is to know the message: its own, or that of the message which it repeats.
     pub(crate) fn kept_as(&self, message: &Message, now: Instant) -> MessageId {
         let id = message.id();
         // The map is whole after every statement, so a thread that panicked leaves nothing half done.
-        let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if said.len() >= MANY {
-            said.retain(|_, sent| now.duration_since(sent.at) < STANDS);
+        let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if recent.len() >= MANY {
+            recent.retain(|_, sent| now.duration_since(sent.at) < STANDS);
         }
         let state = (id.run_id, id.revision, id.name);
-        if let Some(first) = said.get(&state)
+        if let Some(first) = recent.get(&state)
             && first.words == message.payload
             && now.duration_since(first.at) < STANDS
         {
@@ -48,7 +48,7 @@ impl Said {
             words: message.payload.clone(),
             at: now,
         };
-        said.insert(state, sent);
+        recent.insert(state, sent);
         id
     }
 }
@@ -84,9 +84,9 @@ mod tests {
     /// The same words about the same state are a copy of the first message for two minutes; other words, and another state, are not.
     #[test]
     fn the_same_words_are_kept_once() {
-        let (said, begin) = (Said::default(), Instant::now());
+        let (recent, begin) = (RecentMessages::default(), Instant::now());
         let kept = |message: Message, after: u64| {
-            let id = said.kept_as(&message, begin + Duration::from_secs(after));
+            let id = recent.kept_as(&message, begin + Duration::from_secs(after));
             (id == message.id(), id.attempt)
         };
         assert_eq!(kept(waiting(1, 1, "pdx lags"), 0), (true, 1));

@@ -19,7 +19,7 @@ const MOST_YOUNG: usize = 32;
 
 /// What one run has waited for.
 #[derive(Clone, Debug, Default)]
-pub struct Patience {
+pub struct BlockerWait {
     /// When the first long statement of each session began, or its first lock that lasted, on the looker's monotonic clock.
     statements: BTreeMap<u64, Duration>,
     /// When each session was first seen with a lock or a schema change that might not last.
@@ -28,7 +28,7 @@ pub struct Patience {
     prepared: Option<BTreeMap<String, Option<Duration>>>,
 }
 
-impl Patience {
+impl BlockerWait {
     /// Leaves of what was found on the source at `now` only what is to be waited for.
     pub fn judge(&mut self, now: Duration, grace: Duration, source: &mut ServerExamination) {
         source.blockers.retain(|blocker| self.waits_for(now, grace, blocker));
@@ -123,11 +123,11 @@ mod tests {
     /// than the grace, or will have, and yet the run waits for each worker once and goes on. spec: X-BUSY-01
     #[test]
     fn a_busy_source_gets_its_turn() {
-        let (mut patience, mut waited) = (Patience::default(), 0);
+        let (mut wait, mut waited) = (BlockerWait::default(), 0);
         for now in (2_500..60_000).step_by(250) {
             for worker in 0..5 {
                 let began = now - (now - worker * 500) % 2_500;
-                if patience.waits_for(at(now), SECOND * 2, &statement(worker, began, now)) {
+                if wait.waits_for(at(now), SECOND * 2, &statement(worker, began, now)) {
                     waited = now;
                 }
             }
@@ -139,8 +139,8 @@ mod tests {
     /// What is shorter than the grace never counts. spec: X-BUSY-01
     #[test]
     fn each_session_is_waited_for_once() {
-        let mut patience = Patience::default();
-        let mut blocks = |id, began, now| patience.waits_for(at(now), SECOND * 2, &statement(id, began, now));
+        let mut wait = BlockerWait::default();
+        let mut blocks = |id, began, now| wait.waits_for(at(now), SECOND * 2, &statement(id, began, now));
         assert!(!blocks(7, 900, 1_900));
         for now in (3_000..90_000).step_by(333) {
             assert!(blocks(7, 900, now), "{now}");
@@ -153,13 +153,13 @@ mod tests {
     #[test]
     fn locks_and_schema_changes_are_waited_for_to_their_end() {
         for kind in [BlockerKind::TableLock, BlockerKind::SchemaChange] {
-            let mut patience = Patience::default();
+            let mut wait = BlockerWait::default();
             let mut waits = (700..90_000).step_by(333).map(|now| {
                 let held = BlockingSession {
                     kind,
                     ..statement(9, 700, now)
                 };
-                patience.waits_for(at(now), SECOND * 2, &held)
+                wait.waits_for(at(now), SECOND * 2, &held)
             });
             assert!(waits.all(|waits| waits), "{kind:?}");
         }
@@ -176,7 +176,7 @@ mod tests {
                 kind,
                 ..statement(id, began, now)
             };
-            let (mut pooled, mut anew) = (Patience::default(), Patience::default());
+            let (mut pooled, mut anew) = (BlockerWait::default(), BlockerWait::default());
             let (mut waited, mut waited_anew) = (0, 0);
             for now in (0..60_000).step_by(500) {
                 for worker in 0..5 {
@@ -206,13 +206,13 @@ mod tests {
             kind: BlockerKind::TableLock,
             ..statement(1, now, now)
         };
-        let mut patience = Patience::default();
+        let mut wait = BlockerWait::default();
         let mut left = |now, blocker| {
             let mut target = ServerExamination {
                 blockers: vec![blocker],
                 ..examination()
             };
-            patience.judge_target(at(now), &mut target);
+            wait.judge_target(at(now), &mut target);
             target.blockers.len()
         };
         assert_eq!((left(0, lock(0)), left(5_000, lock(5_000))), (1, 0));
@@ -244,10 +244,10 @@ mod tests {
     /// spec: X-FEN-04, X-BUSY-01
     #[test]
     fn transactions_that_stay_prepared_are_waited_for() {
-        let mut patience = Patience::default();
+        let mut wait = BlockerWait::default();
         let mut left = |now, ids: &[&str]| {
             let mut prepared: Vec<String> = ids.iter().map(ToString::to_string).collect();
-            patience.judge_prepared(at(now), SECOND * 2, &mut prepared);
+            wait.judge_prepared(at(now), SECOND * 2, &mut prepared);
             prepared
         };
         assert_eq!(left(0, &["old"]), ["old"]);

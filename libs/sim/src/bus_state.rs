@@ -45,7 +45,7 @@ pub enum Body {
 
 /// What a listener hears.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hears {
+pub enum Subscription {
     /// Facts, and changes of the object.
     Facts,
     /// The commands of these names, and records.
@@ -66,7 +66,7 @@ pub struct BusFaults {
 }
 
 /// The bus's own state.
-pub struct Post {
+pub struct BusState {
     /// What it does to messages.
     pub faults: BusFaults,
     /// Actors that give no sign of life: programs by their name, `topology-manager` among them.
@@ -77,7 +77,7 @@ pub struct Post {
 }
 
 pub(crate) struct Mailbox {
-    pub(crate) hears: Hears,
+    pub(crate) hears: Subscription,
     pub(crate) queue: BTreeMap<(Duration, u64), Message>,
     /// Delivered and not acknowledged.
     pub(crate) open: BTreeMap<u64, Body>,
@@ -86,7 +86,7 @@ pub(crate) struct Mailbox {
     pub(crate) waker: Option<Waker>,
 }
 
-impl Post {
+impl BusState {
     pub(crate) const fn new(random: Random) -> Self {
         Self {
             faults: BusFaults {
@@ -177,7 +177,7 @@ impl Mailbox {
     }
 }
 
-impl Hears {
+impl Subscription {
     pub(crate) fn wants(self, body: &Body) -> bool {
         match (self, body) {
             (Self::Facts, Body::Fact(..) | Body::Changed(_))
@@ -191,7 +191,7 @@ impl Hears {
     }
 }
 
-impl Post {
+impl BusState {
     pub(crate) fn again(&mut self, index: usize, delivery: u64, at: Duration) {
         self.sequence += 1;
         let sequence = self.sequence;

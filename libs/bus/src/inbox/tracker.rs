@@ -52,7 +52,7 @@ struct Held {
 
 /// The memory of one inbox. It has no clock of its own and does nothing itself.
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub(super) struct DeliveryTracker {
     held: HashMap<MessageId, Held>,
     of_group: HashMap<GroupKey, usize>,
     /// What is put off, by the time at which it is to come again.
@@ -64,7 +64,7 @@ pub(super) struct Ledger {
     handled_in_order: VecDeque<MessageId>,
 }
 
-impl Ledger {
+impl DeliveryTracker {
     /// How many messages are without an outcome.
     pub(super) fn held(&self) -> usize {
         self.held.len()
@@ -221,28 +221,28 @@ mod tests {
     /// Of several copies the first is delivered, and the stream's copy is acknowledged once it is handled. report: B52
     #[test]
     fn the_first_copy_wins() {
-        let (mut ledger, now) = (Ledger::default(), Instant::now());
+        let (mut tracker, now) = (DeliveryTracker::default(), Instant::now());
         let (first, second) = (message("orders", 1), message("orders", 2));
-        assert_eq!(ledger.copy(&first, 500, None, now), Verdict::Deliver);
-        assert_eq!(ledger.copy(&first, 500, None, now), Verdict::Held);
-        assert_eq!(ledger.copy(&first, 500, reply("ack"), now), Verdict::Held);
-        assert_eq!(ledger.copy(&first, 500, reply("other ack"), now), Verdict::Held);
-        assert_eq!(ledger.done(&first.id()), ["ack", "other ack"].map(Subject::from));
-        assert_eq!(ledger.copy(&first, 500, reply("again"), now), Verdict::Over);
-        assert_eq!(ledger.copy(&second, 500, None, now), Verdict::Deliver);
+        assert_eq!(tracker.copy(&first, 500, None, now), Verdict::Deliver);
+        assert_eq!(tracker.copy(&first, 500, None, now), Verdict::Held);
+        assert_eq!(tracker.copy(&first, 500, reply("ack"), now), Verdict::Held);
+        assert_eq!(tracker.copy(&first, 500, reply("other ack"), now), Verdict::Held);
+        assert_eq!(tracker.done(&first.id()), ["ack", "other ack"].map(Subject::from));
+        assert_eq!(tracker.copy(&first, 500, reply("again"), now), Verdict::Over);
+        assert_eq!(tracker.copy(&second, 500, None, now), Verdict::Deliver);
     }
 
     /// A message that was put off comes back when its time is over, whatever copies of it come before, and is given up in the end.
     #[test]
     fn what_is_put_off_comes_back() {
-        let (mut ledger, mut now) = (Ledger::default(), Instant::now());
+        let (mut tracker, mut now) = (DeliveryTracker::default(), Instant::now());
         let (delay, message) = (Duration::from_secs(2), message("orders", 1));
-        assert_eq!(ledger.copy(&message, 500, None, now), Verdict::Deliver);
+        assert_eq!(tracker.copy(&message, 500, None, now), Verdict::Deliver);
         let mut times = 0;
-        while ledger.held() > 0 {
-            let answers = ledger.later(&message.id(), delay, now);
+        while tracker.held() > 0 {
+            let answers = tracker.later(&message.id(), delay, now);
             assert_eq!(
-                ledger.copy(&message, 500, None, now),
+                tracker.copy(&message, 500, None, now),
                 if answers.is_empty() {
                     Verdict::Held
                 } else {
@@ -250,13 +250,13 @@ mod tests {
                 }
             );
             if times == 0 {
-                assert_eq!(ledger.copy(&message, 500, reply("ack"), now), Verdict::Held);
+                assert_eq!(tracker.copy(&message, 500, reply("ack"), now), Verdict::Held);
             }
-            assert!(ledger.due(now).is_none());
+            assert!(tracker.due(now).is_none());
             now += delay;
             times += 1;
-            let again = ledger.due(now).map(|message| message.id());
-            assert_eq!(again, (ledger.held() > 0).then(|| message.id()));
+            let again = tracker.due(now).map(|message| message.id());
+            assert_eq!(again, (tracker.held() > 0).then(|| message.id()));
         }
         assert_eq!(times, 31, "60 s");
     }
@@ -265,49 +265,49 @@ mod tests {
     /// bound, and takes no room of another one. spec: X-ORD-01, PF-DUR-13
     #[test]
     fn no_group_takes_the_room_of_another() {
-        let (mut ledger, now) = (Ledger::default(), Instant::now());
+        let (mut tracker, now) = (DeliveryTracker::default(), Instant::now());
         let mut answered = 0;
         for attempt in 0..1000 {
             let message = message("broken", attempt);
-            assert_eq!(ledger.copy(&message, 500, reply("ack"), now), Verdict::Deliver);
-            answered += ledger.later(&message.id(), Duration::from_secs(1), now).len();
+            assert_eq!(tracker.copy(&message, 500, reply("ack"), now), Verdict::Deliver);
+            answered += tracker.later(&message.id(), Duration::from_secs(1), now).len();
         }
-        assert_eq!((ledger.held(), answered), (1, 999));
-        assert_eq!(ledger.due(now + Duration::from_secs(1)).unwrap().attempt, 999);
+        assert_eq!((tracker.held(), answered), (1, 999));
+        assert_eq!(tracker.due(now + Duration::from_secs(1)).unwrap().attempt, 999);
         let flood: Vec<_> = (1000..2000).map(|attempt| message("flooded", attempt)).collect();
         let taken = flood
             .iter()
-            .filter(|message| ledger.copy(message, 500, None, now) == Verdict::Deliver)
+            .filter(|message| tracker.copy(message, 500, None, now) == Verdict::Deliver)
             .count();
         assert_eq!(taken, MOST_OF_A_GROUP);
-        assert_eq!(ledger.copy(&message("orders", 2000), 500, None, now), Verdict::Deliver);
-        ledger.done(&flood[0].id());
-        assert_eq!(ledger.copy(&flood[999], 500, None, now), Verdict::Deliver);
+        assert_eq!(tracker.copy(&message("orders", 2000), 500, None, now), Verdict::Deliver);
+        tracker.done(&flood[0].id());
+        assert_eq!(tracker.copy(&flood[999], 500, None, now), Verdict::Deliver);
     }
 
     /// The memory of handled messages has an end.
     #[test]
     fn the_memory_is_bounded() {
-        let (mut ledger, now) = (Ledger::default(), Instant::now());
+        let (mut tracker, now) = (DeliveryTracker::default(), Instant::now());
         for attempt in 0..=u64::try_from(MOST_HANDLED).unwrap() {
             let message = message("orders", attempt);
-            ledger.copy(&message, 500, None, now);
-            ledger.done(&message.id());
+            tracker.copy(&message, 500, None, now);
+            tracker.done(&message.id());
         }
-        assert_eq!(ledger.handled.len(), MOST_HANDLED);
-        assert_eq!(ledger.copy(&message("orders", 0), 500, None, now), Verdict::Deliver);
-        assert_eq!(ledger.copy(&message("orders", 1), 500, None, now), Verdict::Over);
+        assert_eq!(tracker.handled.len(), MOST_HANDLED);
+        assert_eq!(tracker.copy(&message("orders", 0), 500, None, now), Verdict::Deliver);
+        assert_eq!(tracker.copy(&message("orders", 1), 500, None, now), Verdict::Over);
     }
 
     /// Large messages are held up to a number of bytes, which is free again when they are handled. Small ones find room beside them.
     #[test]
     fn large_messages_take_no_room_of_small_ones() {
-        let (mut ledger, now) = (Ledger::default(), Instant::now());
+        let (mut tracker, now) = (DeliveryTracker::default(), Instant::now());
         let [first, second, small] = [1, 2, 3].map(|attempt| message("orders", attempt));
-        assert_eq!(ledger.copy(&first, MOST_BYTES, None, now), Verdict::Deliver);
-        assert_eq!(ledger.copy(&second, SMALL + 1, None, now), Verdict::Over);
-        assert_eq!(ledger.copy(&small, SMALL, None, now), Verdict::Deliver);
-        ledger.done(&first.id());
-        assert_eq!(ledger.copy(&second, MOST_BYTES, None, now), Verdict::Deliver);
+        assert_eq!(tracker.copy(&first, MOST_BYTES, None, now), Verdict::Deliver);
+        assert_eq!(tracker.copy(&second, SMALL + 1, None, now), Verdict::Over);
+        assert_eq!(tracker.copy(&small, SMALL, None, now), Verdict::Deliver);
+        tracker.done(&first.id());
+        assert_eq!(tracker.copy(&second, MOST_BYTES, None, now), Verdict::Deliver);
     }
 }
