@@ -1,5 +1,5 @@
-# What iad sends to the other sites takes longer, and the role is moved over that link, also six times in a row. Who still has the
-# old address must not write there. report: B69
+# What iad sends to the other sites takes longer, and the role is moved over that link, also six times in a row. A client that still has
+# the old address must not write there. report: B69
 # At rest the fault must not cause a failover.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos

@@ -86,7 +86,7 @@ pub(crate) fn judge(group: &Group, site: &SiteName) -> Result<Choice, String> {
                 group.key.name
             ));
         }
-        None => return Err("the emergency does not wait for anybody".to_owned()),
+        None => return Err("the emergency does not wait for an administrator".to_owned()),
     };
     let loss = if loss.is_empty() {
         "nothing that is known".to_owned()

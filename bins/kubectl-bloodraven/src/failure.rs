@@ -71,11 +71,11 @@ mod tests {
     /// A server that does not answer is named, with what to do; one that refuses is quoted, without the whole of its answer.
     #[tokio::test]
     async fn an_api_server_that_does_not_help_is_told() {
-        let nobody = std::net::TcpListener::bind("127.0.0.1:0")
+        let closed = std::net::TcpListener::bind("127.0.0.1:0")
             .unwrap()
             .local_addr()
             .unwrap();
-        let client = Client::try_from(Config::new(format!("http://{nobody}").parse().unwrap())).unwrap();
+        let client = Client::try_from(Config::new(format!("http://{closed}").parse().unwrap())).unwrap();
         let silent = Server::new(client, "default".to_owned());
         let cases = [
             (

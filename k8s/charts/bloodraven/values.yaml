@@ -146,7 +146,7 @@ networkPolicies:
   # Lets only these programs reach NATS, and only metrics and probes reach the programs. What the programs and the sidecars reach
   # is never restricted: the write lease depends on the API server. Namespaces that refuse what no policy allows need it, for the chart mysql-group too.
   enabled: false
-  # Who may read metrics, as NetworkPolicyPeers. Default: everybody.
+  # Who may read metrics, as NetworkPolicyPeers. Default: every client.
   metricsFrom: []
   # Who else may reach NATS, as NetworkPolicyPeers: `kubectl bloodraven runs` in a pod, for instance.
   busFrom: []

@@ -114,7 +114,7 @@ cache:
     className: ""
 
 networkPolicies:
-  # For namespaces that refuse what no policy allows: lets everybody reach the ports of servers, sidecars and caches, and these reach everything.
+  # For namespaces that refuse what no policy allows: lets every client reach the ports of servers, sidecars and caches, and these reach everything.
   # Set it for the chart bloodraven too.
   enabled: false
 

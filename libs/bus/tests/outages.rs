@@ -81,7 +81,7 @@ async fn a_deleted_consumer_comes_back() {
 /// up by that, its listener hears it at once, and the stream has it, once, when the servers are back.
 /// report: B48 report: B53
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_waits_for_a_stream_without_leader() {
+async fn no_program_waits_for_a_stream_without_leader() {
     let lab = common::lab("bus-leaderless").await;
     let (connection, bus) = speaker(&lab).await;
     let listen = InboxOptions {

@@ -76,18 +76,18 @@ async fn refusal(lab: &Lab, part: &Part, subject: &str, payload: &[u8]) -> Optio
         .unwrap();
     client.flush().await.unwrap();
     // A subject that no program may use: its refusal comes after that of the one before.
-    client.publish("nobody", "".into()).await.unwrap();
+    client.publish("forbidden", "".into()).await.unwrap();
     let first = tokio::time::timeout(PATIENCE, errors.recv()).await.unwrap().unwrap();
     let ServerError::Other(first) = first else {
         return Some(first.to_string());
     };
-    (!first.contains("nobody")).then_some(first)
+    (!first.contains("forbidden")).then_some(first)
 }
 
 /// A command and a fact pass from their own programs alone: every other key, and a client without one, is refused by the server, and what
 /// they have tried makes nothing act. The programs meanwhile do all of their part.
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_can_speak_for_another() {
+async fn no_program_can_speak_for_another() {
     let lab = lab("permissions").await;
     let clock = TestClock::new();
     let of = async |name: &str| program(&lab, name, password(&lab, part(name)).as_str().into()).await;

@@ -299,11 +299,11 @@ mod tests {
             let error = request("deploy", "web", seconds).lease(&group(), now()).unwrap_err();
             assert!(matches!(error, HoldError::Duration { .. }), "{error}");
         }
-        let nobody = HoldRequest {
+        let unnamed = HoldRequest {
             holder: String::new(),
             ..request("deploy", "web", 30)
         };
-        assert_eq!(nobody.lease(&group(), now()), Err(HoldError::NoHolder));
+        assert_eq!(unnamed.lease(&group(), now()), Err(HoldError::NoHolder));
     }
 
     /// A Lease of another kind is no hold; one that says it is a hold holds, whatever else it leaves out. spec: PF-TOP-07

@@ -105,14 +105,14 @@ fn the_rest_of_the_health() {
     running["plannedFailover"] = json!({ "phase": "Draining", "message": "draining \"iad\"" });
     let mut ended = settled();
     ended["plannedFailover"] = json!({ "phase": "Failed" });
-    let mut nobody = settled();
-    nobody["activeSite"] = Value::Null;
-    nobody.as_object_mut().unwrap().remove("activeSite");
+    let mut no_primary = settled();
+    no_primary["activeSite"] = Value::Null;
+    no_primary.as_object_mut().unwrap().remove("activeSite");
     let cases = [
         (group(settled()), "Healthy"),
         (group(running), "Progressing"),
         (group(ended), "Healthy"),
-        (group(nobody), "Degraded"),
+        (group(no_primary), "Degraded"),
         (group(json!({})), "Progressing"),
         (json!({ "metadata": { "name": "orders" } }), "Progressing"),
         (json!({}), "Progressing"),

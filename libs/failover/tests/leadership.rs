@@ -103,7 +103,7 @@ fn a_restarted_replica_does_not_wait_for_itself() {
     assert_eq!(
         look(1, 1).other_leader(Duration::ZERO),
         None,
-        "a dead process leads nobody"
+        "a dead process is no leader"
     );
     let taken = look(1, 1).request(Duration::ZERO);
     assert!(matches!(taken, Some(Request::Write { content, .. }) if content.transitions == 4));

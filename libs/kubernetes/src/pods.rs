@@ -304,10 +304,10 @@ mod tests {
         let known = KnownPods::default();
         let wanted = BTreeMap::from([(iad.clone(), follows.clone()), (pdx.clone(), leads.clone())]);
         let to_label = |urgent| known.to_label(&group, &wanted, urgent).len();
-        assert_eq!(to_label(|_, _| true), 0, "nobody is known yet");
+        assert_eq!(to_label(|_, _| true), 0, "no pod is known yet");
         let seen = |site: &SiteName, labels| (site.clone(), pod(&[]), labels);
         known.keep(&group, &wanted, vec![seen(&iad, &leads), seen(&pdx, &follows)]);
-        assert_eq!(to_label(|_, _| false), 0, "nobody waits");
+        assert_eq!(to_label(|_, _| false), 0, "no pod is urgent");
         assert_eq!(to_label(|_, labels| labels["role"] == Some("primary")), 1);
         assert_eq!(to_label(|_, _| true), 1, "the other one");
         assert_eq!(to_label(|_, _| true), 0);

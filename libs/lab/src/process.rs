@@ -429,7 +429,7 @@ mod tests {
             assert!(begin.elapsed() < Duration::from_secs(30), "it does not end");
             std::thread::sleep(Duration::from_millis(5));
         }
-        assert!(id.is_listed(), "nobody has waited for it yet");
+        assert!(id.is_listed(), "its parent has not waited for it yet");
         child.wait().unwrap();
     }
 }

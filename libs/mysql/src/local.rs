@@ -380,7 +380,7 @@ impl LocalServer {
 
     /// Why there is no connection. Where no process listens, the server is gone only when its process was seen and has ended.
     fn unconnected(&self, error: mysql_async::Error) -> LocalError {
-        let nobody_listens = if let mysql_async::Error::Io(mysql_async::IoError::Io(io)) = &error {
+        let no_process_listens = if let mysql_async::Error::Io(mysql_async::IoError::Io(io)) = &error {
             matches!(io.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound)
         } else {
             false
@@ -389,7 +389,7 @@ impl LocalServer {
             return self.refused(&refusal, None);
         }
         let detail = error_text(&error);
-        if nobody_listens && self.process.has_ended() {
+        if no_process_listens && self.process.has_ended() {
             LocalError::Gone(detail)
         } else {
             LocalError::Silent(detail)

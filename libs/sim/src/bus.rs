@@ -178,7 +178,7 @@ impl Bus for SimBus {
         {
             let mut state = self.0.state();
             state.judge_word(about, command.is_of_emergency());
-            state.ordered(&command);
+            state.command_given(&command);
         }
         self.say(
             || Event::Commanded {

@@ -155,7 +155,7 @@ impl SimCaches {
                 detail: "no such server".to_owned(),
             });
         };
-        let mistaken = errs_about_rings && caches.nobody_leads();
+        let mistaken = errs_about_rings && caches.no_cache_leads();
         let role = match &server.follows {
             Some(_) if mistaken => CacheRole::Replica(CacheLink {
                 host: "elsewhere.example.org".to_owned(),

@@ -135,7 +135,7 @@ impl Caches {
 
 impl Caches {
     /// Whether every cache answers and none of them is a master.
-    pub(crate) fn nobody_leads(&self) -> bool {
+    pub(crate) fn no_cache_leads(&self) -> bool {
         let mut servers = self.servers.values();
         servers.all(|server| server.answers == CacheAnswers::Yes && server.follows.is_some())
     }

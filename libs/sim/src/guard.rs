@@ -80,7 +80,7 @@ impl WorldState {
         self.change(site.as_str(), |server| {
             server.mysqld.kill_session(GUARD);
             if outcome.is_err() {
-                server.end_whoever_holds_up();
+                server.end_blocking_sessions();
                 return;
             }
             server.offline_mode = server.offline_before_guard.take().unwrap_or(false);

@@ -88,7 +88,7 @@ impl Server {
     }
 
     /// Ends administrators too: `offline_mode` leaves them alone.
-    pub(crate) fn end_whoever_holds_up(&mut self) {
+    pub(crate) fn end_blocking_sessions(&mut self) {
         for id in self.mysqld.in_the_way_of_fence() {
             self.mysqld.kill_session(id);
             self.blockers.retain(|one| one.id != id);

@@ -379,7 +379,7 @@ impl WorldState {
     /// Whether nothing is under way that could still go wrong or have an effect.
     pub(crate) fn is_settled(&self) -> bool {
         let under_way = |arrival: &Arrival| !matches!(arrival, Arrival::Guard(_));
-        !self.pending.values().any(under_way) && self.nobody_stands_still()
+        !self.pending.values().any(under_way) && self.no_process_stands_still()
     }
 
     pub(crate) fn violations(&self) -> &[Violation] {

@@ -58,7 +58,7 @@ impl Stack {
     /// When it does not come to that.
     pub async fn settled(&self) -> Result<String, StackError> {
         let active = self.active_site().await?;
-        let what = format!("{active} being active and everybody following it");
+        let what = format!("{active} being active and every other site following it");
         self.wait_until(&what, SETTLE_BUDGET, |group| is_followed(group, &active))
             .await?;
         let started = Instant::now();

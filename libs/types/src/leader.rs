@@ -84,7 +84,7 @@ mod tests {
             ("fencer-b/1", Some("boot-1")),
             ("fencer-a/1", Some("boot-2")),
             ("fencer-a/1", None),
-            ("somebody", Some("boot-1")),
+            ("another-program", Some("boot-1")),
         ] {
             assert!(!own.replaces(&ReplicaIdentity::read(text, boot)), "{text} {boot:?}");
         }

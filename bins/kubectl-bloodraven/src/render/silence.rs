@@ -44,7 +44,7 @@ mod tests {
 
     /// An old status is told as that, and one that was never written; sites that do not answer are no sign of it.
     #[test]
-    fn a_status_that_nobody_keeps_is_told() {
+    fn a_status_that_no_program_keeps_is_told() {
         let told = |fixture: Fixture, seconds| silence(&fixture.group(), now().after(Duration::from_secs(seconds)));
         assert_eq!(told(Fixture::idle(), 100), "");
         assert!(told(Fixture::idle(), 600).contains("since 2026-04-20T14:39:59Z (10m ago)"));

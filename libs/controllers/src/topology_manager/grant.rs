@@ -186,7 +186,7 @@ async fn ready<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
             detail,
         });
     }
-    if let Some(waiting) = unfit_executor(&ctx.clock, bus, group).await {
+    if let Some(waiting) = unfit_program(&ctx.clock, bus, group).await {
         return Err(waiting);
     }
     let asking = PreflightRequest {
@@ -204,7 +204,7 @@ async fn ready<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
 
 /// A program that carries out the run's later steps and gives no sign of life: without it the run could not go on, and the source would be
 /// fenced for nothing. Or one whose clock is off: it would take each deadline for one that has passed, or for one that never does.
-async fn unfit_executor<C: Clock, B: Bus>(clock: &C, bus: &B, group: &Group) -> Option<Waiting> {
+async fn unfit_program<C: Clock, B: Bus>(clock: &C, bus: &B, group: &Group) -> Option<Waiting> {
     let cached = group.run().is_some_and(|run| run.settings.dragonfly.is_some());
     let needed = NEEDED_AFTER_FENCE
         .iter()

@@ -69,7 +69,7 @@ fn a_hold_that_nothing_carries_is_released() {
             kind: "AutomaticFailoverHeld".to_owned(),
             status: "True".to_owned(),
             reason: "ByHand".to_owned(),
-            message: "somebody is at work".to_owned(),
+            message: "an administrator is at work".to_owned(),
             observed_generation: None,
             last_transition_time: world.wall_clock(),
         };

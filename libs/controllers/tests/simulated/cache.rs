@@ -228,7 +228,7 @@ fn start_anew(scene: &Scene) {
 /// A process that has just synchronised the caches may ask for the takeover, whichever copy of the command is here first; any other process,
 /// and the same one after a while, cannot know whether it was asked for. spec: PF-DFY-04, report: B64
 #[test]
-fn the_copy_of_the_order_does_not_matter_to_whoever_synchronised() {
+fn the_copy_of_the_command_does_not_matter_to_the_process_that_synchronised() {
     for (seconds, same, asks) in [(0, true, true), (5, true, false), (0, false, false)] {
         let (scene, promoter) = Scene::about_to_take_over();
         scene.wait(seconds);

@@ -84,7 +84,7 @@ fn what_ends_the_wait() {
         let is_named = format!("{fact:?}").contains("ApplierStopped");
         assert_eq!(is_named, name == "stopped applier", "{fact:?}");
         let is_asked = !world.journal().statements(TARGET).is_empty();
-        assert!(!is_asked || name != "unreadable fenced set", "nobody is waited for");
+        assert!(!is_asked || name != "unreadable fenced set", "the target is not asked");
         assert_goes_back(&world, fact, reason, opens);
     }
 }

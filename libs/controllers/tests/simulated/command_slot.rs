@@ -92,7 +92,7 @@ fn what_was_told_is_told_again() {
 /// A command that the record has left behind is not begun, and the one that is carried out stops once the record moves on, by a record
 /// or by a command of a later state. report: B30
 #[test]
-fn the_record_leaves_orders_behind() {
+fn the_record_leaves_commands_behind() {
     let (about, command) = fencing();
     let mut slot = CommandSlot::default();
     let (_, cancel) = started(slot.command(&about, command.clone(), false));
@@ -113,7 +113,7 @@ fn the_record_leaves_orders_behind() {
 
 /// A record of the same state, or an older one that comes late, stops nothing; the record of a new run stops everything.
 #[test]
-fn only_news_stops_an_order() {
+fn only_news_stops_a_command() {
     let (about, command) = fencing();
     let current = later(&about);
     let mut slot = CommandSlot::default();
@@ -160,7 +160,7 @@ fn an_ended_runs_last_words_do_not_stop_the_next_run() {
 /// A command of an earlier run that comes late, to a process that has heard of the live one alone, is refused and stops nothing; one of a later
 /// run is begun, whatever the clock says that its id was made by. spec: X-ORD-01
 #[test]
-fn a_late_order_of_an_earlier_run_stops_nothing() {
+fn a_late_command_of_an_earlier_run_stops_nothing() {
     let (late, command) = fencing();
     let about = RunRef {
         run_id: run_id(3),

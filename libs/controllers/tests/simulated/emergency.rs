@@ -294,7 +294,7 @@ fn told(source: Option<(&str, ServerUuid)>, epoch: impl Fn(&Group) -> Epoch) -> 
             source_server_uuid: source.map(|(_, server)| server),
             source_gtid_set: None,
             lease: LeaseSight::Lapsed,
-            detail: "somebody says so".to_owned(),
+            detail: "another client says so".to_owned(),
         };
         world.bus().tell(&about, Fact::PrimaryLost(lost)).await.unwrap();
         world.time.sleep(30 * SECOND).await;

@@ -14,7 +14,7 @@ use crate::rollback::{from_the_gate, from_the_lag_wait};
 
 /// A command of before is not begun: no server hears of it. spec: PF-CLM-04, PF-ADM-04; report: B30
 #[test]
-fn a_stale_order_is_not_begun() {
+fn a_stale_command_is_not_begun() {
     for phase in [Phase::Admitting, Phase::Fencing, Phase::WaitingForLag] {
         let world = run_in(phase);
         let given = first_hand(&world);

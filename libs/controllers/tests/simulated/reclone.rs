@@ -154,7 +154,7 @@ fn a_promoted_site_is_recloned_no_longer() {
 fn a_site_that_is_promoted_before_its_copy_stays_open() {
     type Case = (&'static str, fn(&mut Group), ReclonePhase);
     let cases: [Case; 4] = [
-        ("nobody has told of it yet", |_| {}, ReclonePhase::Failed),
+        ("no program has told of it yet", |_| {}, ReclonePhase::Failed),
         (
             "a run is opening it",
             |group| {

@@ -464,7 +464,7 @@ fn a_request_that_the_writer_has_not_seen_yet_is_taken_in() {
 /// An API server that does not answer keeps the record writer for a pass, a write and its settling at most, and the same fact is
 /// kept once it answers again. spec: PF-DUR-11
 #[test]
-fn a_pass_ends_although_nobody_answers() {
+fn a_pass_ends_although_the_api_server_is_silent() {
     let world = Setting::new(15).build();
     world.bring_to(Phase::Draining);
     let about = world.command().unwrap().0;

@@ -108,7 +108,7 @@ fn what_cannot_be_set_is_said() {
         group.status.claim = Some(ClaimStatus {
             epoch: Epoch::default().next(),
             kind: Some(ClaimKind::Restore),
-            holder: Some("somebody".to_owned()),
+            holder: Some("another-program".to_owned()),
             ..ClaimStatus::default()
         });
     });

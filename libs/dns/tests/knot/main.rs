@@ -105,9 +105,9 @@ async fn a_wrong_key_is_told_without_its_secret() {
     let other = "c29tZWJvZHkgZWxzZSdzIGtleQ==";
     let wrong_secret = site.point_as(other, json!({})).await;
     assert!(wrong_secret.contains("BADSIG"), "{wrong_secret}");
-    let wrong_name = site.point_as(other, json!({ "keyName": "nobody" })).await;
+    let wrong_name = site.point_as(other, json!({ "keyName": "stranger" })).await;
     assert!(
-        wrong_name.contains("nobody") && wrong_name.contains("NOTAUTH"),
+        wrong_name.contains("stranger") && wrong_name.contains("NOTAUTH"),
         "{wrong_name}"
     );
     let no_key = site.point_as("not base64!", json!({})).await;

@@ -124,7 +124,7 @@ fn a_server_opened_by_hand_takes_its_lease_back() {
     let fenced = holder.handle(at(300), given_back(ME));
     assert!(
         fence_cause(&fenced).is_some(),
-        "its commits may wait for nobody: {fenced:?}"
+        "its commits may wait for no acker: {fenced:?}"
     );
 }
 

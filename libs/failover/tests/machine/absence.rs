@@ -51,7 +51,7 @@ fn a_run_without_a_manager_ends_after_five_minutes() {
         assert_eq!(world.group.annotation(MANAGER_ABSENT_SINCE), None);
         let named = healing::fenced_source(&world.group).is_some();
         assert_eq!(named, phase != Phase::Promoting, "{phase}: named once a manager starts");
-        assert_eq!(healing::unconfirmed_target(&world.group), None, "nobody looked at it");
+        assert_eq!(healing::unconfirmed_target(&world.group), None, "no program looked");
     }
 }
 

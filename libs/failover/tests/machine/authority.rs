@@ -8,7 +8,7 @@ use bloodraven_types::{Outcome, Phase, Reason};
 
 use crate::kit::{FRA, IAD, PDX, World, at, facts, groups};
 
-fn somebody_recorded_a_failover(world: &mut World) {
+fn another_program_recorded_a_failover(world: &mut World) {
     groups::annotate_failover(&mut world.group, &at(3).to_string(), FRA);
     world.touch();
 }
@@ -24,7 +24,7 @@ fn no_statement_is_sent_after_authority_moved() {
             Ok(()),
             "{phase}"
         );
-        somebody_recorded_a_failover(&mut world);
+        another_program_recorded_a_failover(&mut world);
         assert!(
             matches!(
                 check_claimed(&world.group, &world.about(), None, at(0)),
@@ -47,7 +47,7 @@ fn before_the_promotion_the_run_goes_back() {
         Phase::PromotingDragonfly,
     ] {
         let mut world = World::at_phase(phase);
-        somebody_recorded_a_failover(&mut world);
+        another_program_recorded_a_failover(&mut world);
         world.tick();
         assert_eq!(world.phase(), Phase::RollingBack, "{phase}");
         assert_eq!(world.turned_back_for(), Reason::AuthorityChanged);
@@ -70,7 +70,7 @@ fn before_the_promotion_the_run_goes_back() {
 #[test]
 fn after_the_intent_it_is_held() {
     let mut world = World::at_phase(Phase::Promoting);
-    somebody_recorded_a_failover(&mut world);
+    another_program_recorded_a_failover(&mut world);
     world.tell(facts::promoted());
     world.assert_ended(Outcome::ManualRecoveryRequired, Reason::AuthorityChanged);
     assert_eq!(
@@ -105,7 +105,7 @@ fn a_run_that_goes_back_leaves_the_target_alone() {
     let mut world = going_back();
     world.tell(facts::restored());
     let before = world.about();
-    somebody_recorded_a_failover(&mut world);
+    another_program_recorded_a_failover(&mut world);
     assert!(check_claimed(&world.group, &before, None, at(0)).is_err());
     world.tick();
     let command = world.unfence();
@@ -113,7 +113,7 @@ fn a_run_that_goes_back_leaves_the_target_alone() {
     assert_eq!(command.target_server_uuid, None);
 
     let mut world = going_back();
-    somebody_recorded_a_failover(&mut world);
+    another_program_recorded_a_failover(&mut world);
     world.tick();
     world.assert_ended(Outcome::ManualRecoveryRequired, Reason::AuthorityChanged);
 }

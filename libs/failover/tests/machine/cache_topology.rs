@@ -86,7 +86,7 @@ fn a_switch_is_followed() {
     assert!(matches!(plan.action, Some(CacheAction::Follow { site: attached, .. }) if attached == site(FRA)));
 }
 
-/// Who no longer leads is replaced by a site that may be promoted, and MySQL stays: one whose process is gone once that has lasted, one that
+/// A lost master is replaced by a site that may be promoted, and MySQL stays: one whose process is gone once that has lasted, one that
 /// is silent once MySQL's role has left its site by a failover on the record, and one that comes back with less than its replica has at
 /// once, since it is another process. spec: PF-TOP-08 report: B66
 #[test]
@@ -107,7 +107,7 @@ fn a_lost_master_is_replaced() {
             assert_eq!(
                 Caches::traffic(&plan),
                 Vec::<&str>::new(),
-                "nobody is led to the old master any more"
+                "no client is led to the old master any more"
             );
         }
     }
@@ -252,7 +252,7 @@ fn a_stale_master_is_left_to_people() {
 
 /// While a run, a hold or another actor owns the group, nothing is done and no label is touched. spec: PF-HLD-02, PF-CLM-02
 #[test]
-fn nothing_is_done_while_somebody_owns_the_group() {
+fn nothing_is_done_while_a_run_or_another_program_owns_the_group() {
     type Own = fn(&mut Group);
     let owners: [Own; 3] = [
         |group| group.status.planned_failover = World::at_phase(Phase::Draining).group.status.planned_failover,

@@ -118,7 +118,7 @@ fn the_slot_tells_of_other_actors() {
         group.status.claim = Some(ClaimStatus {
             epoch: Epoch::new(3),
             kind,
-            holder: named.then(|| "somebody".to_owned()),
+            holder: named.then(|| "another-program".to_owned()),
             since: None,
             ..ClaimStatus::default()
         });
@@ -129,7 +129,7 @@ fn the_slot_tells_of_other_actors() {
     for named in [false, true] {
         let expected = Claim::Other {
             kind: ClaimKind::Emergency,
-            holder: if named { "somebody" } else { "" }.to_owned(),
+            holder: if named { "another-program" } else { "" }.to_owned(),
         };
         assert_eq!(slot(Some(ClaimKind::Emergency), named), expected);
     }

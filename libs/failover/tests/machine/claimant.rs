@@ -145,7 +145,7 @@ fn another_actor_is_waited_for() {
         } else {
             World::orders()
         };
-        world.group = taken(&world.group, kind, "somebody");
+        world.group = taken(&world.group, kind, "another-program");
         if !validated {
             world.annotate(PDX);
             assert!(world.request_stands(), "it was not validated");
@@ -163,7 +163,7 @@ fn another_actor_is_waited_for() {
         late.assert_ended(Outcome::NotStarted, Reason::AdmissionTimeout);
         assert_eq!(late.group.status.claim, world.group.status.claim);
 
-        world.group.status = release(&world.group, kind, "somebody").unwrap();
+        world.group.status = release(&world.group, kind, "another-program").unwrap();
         let before = world.group.epoch();
         world.tick();
         assert!(!world.request_stands(), "validation has decided");
@@ -183,7 +183,7 @@ fn updates_and_restores_honour_deployment_holds() {
     let mut group = groups::orders();
     group.holds = vec![groups::deployment("web", 60)];
     for kind in groups::ACTORS {
-        let result = take(&group, &claimant(kind, "somebody"), at(5));
+        let result = take(&group, &claimant(kind, "another-program"), at(5));
         let honours = matches!(kind, ClaimKind::Update | ClaimKind::Restore);
         match result {
             Err(ClaimRefusal::Deployment { detail, .. }) if honours => assert!(detail.contains("\"web\""), "{detail}"),

@@ -221,7 +221,7 @@ fn commands_are_a_function_of_the_record() {
         other.spec.poll_interval = bloodraven_types::ConfigDuration::seconds(60);
         other
             .annotations
-            .insert("somebody.example/note".to_owned(), "hello".to_owned());
+            .insert("other.example/note".to_owned(), "hello".to_owned());
         assert_eq!(commands(&other), before, "{phase}");
         assert_eq!(before, commands(&world.group), "{phase}: asked twice");
     }

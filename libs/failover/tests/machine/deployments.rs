@@ -93,7 +93,7 @@ fn a_lifted_hold_is_not_waited_out() {
     assert_eq!(world.run().revision, revision);
     world.group.holds.clear();
     world.tick_after(5);
-    assert_eq!(world.phase(), Phase::Deferred, "nobody has told of it yet");
+    assert_eq!(world.phase(), Phase::Deferred, "admission has not told of it yet");
     world.input(world.request()).unwrap();
     assert_eq!(world.phase(), Phase::Admitting);
     assert!(!world.request_stands(), "validated");
@@ -212,7 +212,7 @@ fn a_refused_reservation_is_waited_for() {
         assert_eq!(world.run().admission.wait_reason, Some(reason));
         assert_eq!(
             world.run().message,
-            format!("deferred; admission waiting ({reason}): the claim is held for {kind} by somebody")
+            format!("deferred; admission waiting ({reason}): the claim is held for {kind} by another-program")
         );
         assert_eq!(world.count(EventReason::PlannedFailoverAdmissionDelayed), 1);
         world.group.status.claim = None;

@@ -141,7 +141,7 @@ fn heartbeats_count_and_thread_flags_do_not() {
     assert!(detail.contains("has just heard of it"), "{detail}");
     assert!(
         matches!(watch.sight(LeaseSight::Lapsed), PrimarySight::Lost(_)),
-        "whoever does not renew takes no writes, whatever its dump threads send"
+        "a primary that does not renew takes no writes, whatever its dump threads send"
     );
 }
 
@@ -220,7 +220,7 @@ fn what_is_no_loss() {
 /// X-OFF-01: a primary that no application gets into does not show as serving, so that it is opened again; a site that must never take
 /// writes is fenced all the same.
 #[test]
-fn a_server_that_is_shut_serves_nobody() {
+fn a_server_that_is_shut_serves_no_application() {
     let mut watch = Watch::healthy();
     let shut = |name: &str| {
         let mut observation = servers::primary(name);

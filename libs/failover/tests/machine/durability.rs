@@ -37,12 +37,12 @@ fn enough_ackers_are_all_but_the_spared_ones() {
     let mut raised = protected(1);
     raised.spec.semi_sync.wait_count = 2;
     assert_eq!(needed(&raised), Some((2, 2)), "it may not have been set up yet");
-    let mut nobody = protected(1);
-    nobody.status.semi_sync = None;
-    assert_eq!(needed(&nobody), None);
+    let mut not_set_up = protected(1);
+    not_set_up.status.semi_sync = None;
+    assert_eq!(needed(&not_set_up), None);
     let mut asynchronous = protected(1);
     asynchronous.spec.durability = Durability::Async;
-    assert_eq!(needed(&asynchronous), None, "nothing waits for anybody any more");
+    assert_eq!(needed(&asynchronous), None, "no commit waits for an acker any more");
 }
 
 /// Only the server whose commits were seen to wait can be stopped by its ackers. spec: X-LEASE-01
@@ -111,7 +111,7 @@ fn the_target_gets_what_another_acker_has() {
         ..
     } = choose(&group, &surveyed, true, None).choice
     else {
-        panic!("nobody is chosen");
+        panic!("no site is chosen");
     };
     assert_eq!((target, from, applied), (site(PDX), Some(site(FRA)), false));
     assert_eq!(goal.to_string(), gtids(IAD, "1-101"));

@@ -80,7 +80,7 @@ fn an_emergency_goes_its_way_in_the_order_of_the_architecture() {
 /// Where the loss named no site, the holder of the revoked lease was the primary: whose acknowledgements count follows from that.
 /// spec: X-ACK-01
 #[test]
-fn the_lease_names_the_primary_that_nobody_knew() {
+fn the_lease_names_the_primary_that_the_loss_did_not_name() {
     let mut scene = Scene::new();
     let lost = PrimaryLost {
         source: None,
@@ -425,7 +425,7 @@ fn another_claim_ends_the_emergency() {
     let mut scene = Scene::at_phase(EmergencyPhase::Promoting);
     let claim = scene.group.status.claim.as_mut().unwrap();
     claim.epoch = claim.epoch.next();
-    claim.holder = Some("somebody".to_owned());
+    claim.holder = Some("another-program".to_owned());
     assert!(commands(&scene.group).is_empty());
     let about = RunRef::of_emergency(&scene.group).unwrap();
     check_claimed(&scene.group, &about).unwrap_err();
@@ -433,7 +433,7 @@ fn another_claim_ends_the_emergency() {
     assert_eq!(scene.outcome(), EmergencyOutcome::Superseded);
     assert_eq!(
         scene.group.status.claim.as_ref().unwrap().holder.as_deref(),
-        Some("somebody")
+        Some("another-program")
     );
 }
 

@@ -72,7 +72,7 @@ fn another_sites_failover_takes_the_naming() {
     assert_eq!(
         fenced_source(&world.group),
         None,
-        "a record that cannot be read names nobody"
+        "a record that cannot be read names no site"
     );
 }
 
@@ -141,7 +141,7 @@ fn another_failover_leaves_the_target_unnamed() {
 
 /// A run that ended without a look, or of which nothing is known, names nothing. spec: PF-HEA-03, PF-CLM-07
 #[test]
-fn a_run_that_nobody_looked_at_names_nothing() {
+fn a_run_that_no_program_looked_at_names_nothing() {
     let mut gone = World::at_phase(Phase::Promoting);
     gone.drop_site(IAD);
     gone.tick();

@@ -100,7 +100,7 @@ fn an_ended_older_block_is_replaced() {
             site: None,
             ttl: None,
         };
-        let taken = take(&world.group, &claimant, at(0)).expect("it is in nobody's way");
+        let taken = take(&world.group, &claimant, at(0)).expect("it is in no program's way");
         assert!(taken.status.legacy_run.is_some(), "and stays as it was");
         world.annotate(PDX);
         assert_eq!(

@@ -100,8 +100,8 @@ fn not_started() -> Vec<World> {
     held_meanwhile.tell(facts::granted());
     let mut expected_elsewhere = World::orders();
     expected_elsewhere.annotate(&format!("{PDX}:expect={FRA}"));
-    let mut nobody_grants = World::at_phase(Phase::Admitting);
-    nobody_grants.tick_after(120);
+    let mut never_granted = World::at_phase(Phase::Admitting);
+    never_granted.tick_after(120);
     let mut after_a_hold = told(
         Phase::Promoting,
         facts::promotion_failed(Reason::ExecuteFailed, Writable),
@@ -113,7 +113,7 @@ fn not_started() -> Vec<World> {
         malformed,
         promoted_meanwhile,
         held_meanwhile,
-        nobody_grants,
+        never_granted,
         after_a_hold,
         refused(|world| world.drop_site(PDX)),
         refused(|world| groups::spec_of(&mut world.group, PDX).role = SiteRole::DisasterRecovery),

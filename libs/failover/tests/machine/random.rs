@@ -16,7 +16,7 @@ use uuid::Uuid;
 use crate::kit::{FRA, IAD, PDX, World, at, facts, groups, gtids, site};
 use crate::pairs;
 
-/// What the executors may tell in each phase, for every reason that they have. What lets the run go on comes first, and is told often.
+/// What the programs may tell in each phase, for every reason that they have. What lets the run go on comes first, and is told often.
 fn words_of(phase: Phase) -> Vec<Fact> {
     use Reason::{AuthorityChanged, FenceFailed, LagTimeout, SourceLost, SourceUnfenced, TargetLost};
     let (goes_on, others) = match phase {

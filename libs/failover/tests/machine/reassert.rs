@@ -25,7 +25,7 @@ fn lease_of(name: &str, state: LeaseState) -> WriteLease {
 }
 
 /// `iad` is fenced and all others follow it: what the re-assert is for.
-fn everybody_read_only() -> Answers {
+fn all_sites_read_only() -> Answers {
     let mut answers = servers::healthy();
     answers.insert(site(IAD), Ok(servers::detached(IAD)));
     answers
@@ -103,14 +103,14 @@ fn the_most_specific_naming_counts() {
     assert_eq!(
         named(&unreadable, Some(&lease_of(IAD, LeaseState::Held))),
         None,
-        "nobody knows the history"
+        "the history is unknown"
     );
 }
 
 /// A fence that a run could not attribute is no program's to lift, whatever else names its site, until a later failover is recorded.
 /// spec: PF-RBK-06, PF-HEA-01
 #[test]
-fn an_unattributable_fence_is_nobodys_to_lift() {
+fn an_unattributable_fence_is_lifted_by_no_program() {
     let mut group = World::left_fenced(UnfenceObstacle::FenceNotAttributable).group;
     let lease = lease_of(IAD, LeaseState::Released);
     assert_eq!(named(&group, Some(&lease)), None);
@@ -165,24 +165,24 @@ fn what_is_left_to_people_outlives_its_block() {
 #[test]
 fn one_thing_amiss_keeps_it_shut() {
     let group = groups::orders();
-    assert_eq!(judge(&group, &iad(), &everybody_read_only()), Ok(server(IAD)));
+    assert_eq!(judge(&group, &iad(), &all_sites_read_only()), Ok(server(IAD)));
 
     for name in [IAD, PDX, FRA, AMS] {
-        let mut silent = everybody_read_only();
+        let mut silent = all_sites_read_only();
         servers::silence(&mut silent, name);
         let refused = judge(&group, &iad(), &silent).unwrap_err();
         assert!(
             matches!(refused, NotNow::Unreachable { site: of, .. } if of == site(name)),
             "{name}"
         );
-        let mut unasked = everybody_read_only();
+        let mut unasked = all_sites_read_only();
         unasked.remove(&site(name));
         assert!(
             matches!(judge(&group, &iad(), &unasked), Err(NotNow::Unreachable { .. })),
             "{name}"
         );
 
-        let mut writable = everybody_read_only();
+        let mut writable = all_sites_read_only();
         servers::answer(&mut writable, name).super_read_only = false;
         let judged = judge(&group, &iad(), &writable);
         let expected = if name == IAD {
@@ -195,7 +195,7 @@ fn one_thing_amiss_keeps_it_shut() {
     }
 
     for (name, opened) in [(IAD, true), (PDX, false)] {
-        let mut shut_out = everybody_read_only();
+        let mut shut_out = all_sites_read_only();
         let answer = servers::answer(&mut shut_out, name);
         (answer.read_only, answer.super_read_only, answer.offline_mode) = (false, false, true);
         let judged = judge(&group, &iad(), &shut_out);
@@ -206,13 +206,13 @@ fn one_thing_amiss_keeps_it_shut() {
         );
     }
 
-    let mut replaced = everybody_read_only();
+    let mut replaced = all_sites_read_only();
     servers::answer(&mut replaced, IAD).server_uuid = server("elsewhere");
     assert!(matches!(judge(&group, &iad(), &replaced), Err(NotNow::Replaced { .. })));
-    let mut twins = everybody_read_only();
+    let mut twins = all_sites_read_only();
     servers::answer(&mut twins, AMS).server_uuid = server(IAD);
     assert!(matches!(judge(&group, &iad(), &twins), Err(NotNow::SameServer { .. })));
-    let mut follows = everybody_read_only();
+    let mut follows = all_sites_read_only();
     servers::answer(&mut follows, IAD).channels = vec![servers::channel()];
     assert_eq!(
         judge(&group, &iad(), &follows),
@@ -221,7 +221,7 @@ fn one_thing_amiss_keeps_it_shut() {
     let mut gone = group.clone();
     gone.spec.sites.retain(|spec| spec.name != site(IAD));
     assert!(matches!(
-        judge(&gone, &iad(), &everybody_read_only()),
+        judge(&gone, &iad(), &all_sites_read_only()),
         Err(NotNow::Unreachable { .. })
     ));
 }
@@ -233,9 +233,9 @@ fn it_must_lack_nothing() {
     let group = groups::orders();
     let more = gtids(IAD, "1-103");
     for name in [PDX, FRA, AMS] {
-        let mut executed = everybody_read_only();
+        let mut executed = all_sites_read_only();
         servers::answer(&mut executed, name).gtid_executed.clone_from(&more);
-        let mut received = everybody_read_only();
+        let mut received = all_sites_read_only();
         servers::answer(&mut received, name).channels[0].retrieved_gtid_set = more.clone();
         for answers in [executed, received] {
             let Err(NotNow::Incomplete { missing, count, of, .. }) = judge(&group, &iad(), &answers) else {
@@ -244,7 +244,7 @@ fn it_must_lack_nothing() {
             assert_eq!((missing, count), (gtids(IAD, "101-103"), 3));
             assert_eq!(of, format!("site \"{name}\""));
         }
-        let mut junk = everybody_read_only();
+        let mut junk = all_sites_read_only();
         servers::answer(&mut junk, name).gtid_executed = "junk".to_owned();
         assert!(matches!(judge(&group, &iad(), &junk), Err(NotNow::InvalidGtid { .. })));
     }
@@ -253,10 +253,10 @@ fn it_must_lack_nothing() {
         ..iad()
     };
     assert!(matches!(
-        judge(&group, &recorded, &everybody_read_only()),
+        judge(&group, &recorded, &all_sites_read_only()),
         Err(NotNow::Incomplete { .. })
     ));
-    let mut ahead = everybody_read_only();
+    let mut ahead = all_sites_read_only();
     servers::answer(&mut ahead, IAD).gtid_executed = gtids(IAD, "1-200");
     assert_eq!(
         judge(&group, &recorded, &ahead),

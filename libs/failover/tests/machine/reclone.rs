@@ -67,10 +67,10 @@ fn only_what_was_looked_at_is_thrown_away() {
 
 /// Beside a failover, a hold or another program's work on the sites nothing is thrown away; a repair that takes moments is waited for.
 #[test]
-fn nobody_elses_work_is_disturbed() {
+fn no_other_programs_work_is_disturbed() {
     let mut group = diverged();
     group.status.claim = Some(groups::claimed(ClaimKind::Restore));
-    refused(&group, "fra:confirm=orders", "held for Restore by somebody");
+    refused(&group, "fra:confirm=orders", "held for Restore by another-program");
     group.status.claim.as_mut().unwrap().kind = Some(ClaimKind::Recovery);
     assert!(matches!(asked(&group, "fra:confirm=orders"), Asked::Wait(_)));
     let busy = under_way(ReclonePhase::Cloning);

@@ -61,7 +61,7 @@ fn a_tail_that_no_acker_had_was_never_acknowledged() {
     assert_eq!(
         tail(&unknown, &site(IAD), &own),
         possible,
-        "nobody knows what the ackers had"
+        "what the ackers had is unknown"
     );
     assert_eq!(
         tail(&replaced(&[], ""), &site(IAD), &own),
@@ -73,7 +73,7 @@ fn a_tail_that_no_acker_had_was_never_acknowledged() {
     assert_eq!(
         tail(&later, &site(IAD), &own),
         possible,
-        "somebody else was promoted since"
+        "another site was promoted since"
     );
     let mut live = replaced(&HEARD, "");
     live.status.emergency.as_mut().unwrap().result = None;

@@ -164,7 +164,7 @@ fn never_under_a_claim_or_a_hold() {
     own.status = take(&own, &claimant, at(999)).unwrap().status;
     assert!(
         matches!(asked(&own, &PrimarySight::NoPrimary), Wanted::Reassert(_)),
-        "its own claim is in nobody's way"
+        "its own claim is not in the topology manager's way"
     );
 }
 
@@ -236,7 +236,7 @@ fn a_writable_reader_is_fenced_under_any_claim() {
         let fenced = Wanted::FenceForeign(vec![site(AMS)]);
         let expected = if spared { Wanted::Nothing } else { fenced.clone() };
         assert_eq!(hold_for(Some(site(AMS))), expected, "{kind}");
-        assert_eq!(hold_for(None), expected, "{kind} of nobody knows which site");
+        assert_eq!(hold_for(None), expected, "{kind} of an unknown site");
         assert_eq!(hold_for(Some(site(FRA))), fenced, "{kind} of another site");
     }
     let mut promoted = groups::orders();
@@ -284,9 +284,9 @@ fn a_sight_has_to_last() {
         ask(&group, &PrimarySight::NoPrimary, LONG, at(1005)),
         Wanted::Reassert(_)
     ));
-    let nobody = asked(&groups::orders(), &PrimarySight::NoPrimary);
+    let unnamed = asked(&groups::orders(), &PrimarySight::NoPrimary);
     assert_eq!(
-        (nobody.told().unwrap().0, nobody),
+        (unnamed.told().unwrap().0, unnamed),
         (EventReason::NoPrimaryDetected, Wanted::NoPrimaryNamed)
     );
 }

@@ -291,7 +291,7 @@ fn a_waiting_run_is_cancelled_by_its_name() {
         let mut world = World::at_phase(Phase::Admitting);
         world.set(CANCEL, "another");
         world.tick();
-        assert_eq!(world.phase(), Phase::Admitting, "nobody has withdrawn this one");
+        assert_eq!(world.phase(), Phase::Admitting, "no user has withdrawn this one");
         let run_id = world.run().run_id.to_string();
         world.set(CANCEL, &run_id);
         // A grant that was on its way comes too late.

@@ -85,7 +85,7 @@ fn an_older_observation_takes_no_role_back() {
         assert_eq!(of(&unsettled), roles(Replica, Primary), "{seen:?}");
     }
     groups::status_of(&mut world.group, PDX).last_seen = Some(promoted.after(Duration::from_secs(1)));
-    assert_eq!(of(&world), roles(Primary, Replica), "somebody moved the role by hand");
+    assert_eq!(of(&world), roles(Primary, Replica), "an administrator moved the role");
     world.group.status.active_site = None;
     assert!(of(&world).is_empty());
 }

@@ -67,7 +67,7 @@ fn each_trouble_has_its_reason() {
             ["False", "True", "NoPrimary"],
         ),
         (
-            "nobody answers",
+            "no site answers",
             |group| {
                 for site in &mut group.status.sites {
                     site.state = SiteState::Unreachable;
@@ -208,7 +208,7 @@ fn an_invalid_spec_is_told_and_fences_nothing() {
         "{}",
         world.run().message
     );
-    assert_eq!(world.commands(), [], "nobody is asked for the claim");
+    assert_eq!(world.commands(), [], "no program is asked for the claim");
     world.group.problems.clear();
     world.tick();
     world.tell(facts::granted());

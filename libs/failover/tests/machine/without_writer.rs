@@ -66,7 +66,7 @@ fn a_group_without_a_writer_is_told_as_a_loss() {
     assert_eq!(
         told(&group, &[IAD, PDX], LeaseSight::Lapsed, LONG),
         None,
-        "nobody could take over"
+        "no site could take over"
     );
 }
 

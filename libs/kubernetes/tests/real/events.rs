@@ -51,7 +51,7 @@ async fn events_are_shown_and_counted() {
 
 /// A server that takes no Events holds no program up: a thousand are taken or dropped at once. spec: PF-DUR-13
 #[tokio::test]
-async fn a_stuck_server_holds_nobody_up() {
+async fn a_stuck_server_holds_no_program_up() {
     let cluster = Cluster::up("stuck-events").await;
     let key = cluster.create_example();
     let store = cluster.store("bloodraven-status-writer").await;

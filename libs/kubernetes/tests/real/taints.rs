@@ -127,7 +127,7 @@ async fn the_taint_moves_with_the_primary() {
     assert_eq!(
         changes(&moved),
         wanted,
-        "there is somewhere to go before anybody has to leave"
+        "there is somewhere to go before any pod has to leave"
     );
     assert_eq!(keys(&cluster), of(&[FOREIGN, OURS], &[]));
     assert_eq!(changes(&taints.set_taints(&group, None).await), []);

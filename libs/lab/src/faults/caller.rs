@@ -165,7 +165,7 @@ mod tests {
         });
         let own = std::env::args().next().unwrap();
         let ours = CallerProxy::start(server, &own).await.unwrap();
-        let anothers = CallerProxy::start(server, "the configuration of nobody").await.unwrap();
+        let anothers = CallerProxy::start(server, "no process's configuration").await.unwrap();
         for proxy in [&ours, &anothers] {
             assert!(greeting(proxy).await.is_some());
             proxy.caller().set_both(TcpFault::BlackHole);

@@ -351,7 +351,7 @@ async fn old_semi_sync_plugins_are_known() {
     source.fence_unacknowledged().await.unwrap();
     assert!(
         commit.await.unwrap().is_err(),
-        "nobody is told that the commit is durable"
+        "no client is told that the commit is durable"
     );
     assert!(!source.semi_sync().await.unwrap().source.unwrap().enabled);
 }

@@ -238,7 +238,7 @@ async fn a_refused_connection_alone_is_no_end() {
     let account = lab.credentials().fence.clone();
     let node = lab.site(SOURCE).unwrap();
     let server = LocalServer::new(LocalOptions {
-        socket: Some(lab.dir().join("nobody-listens.sock")),
+        socket: Some(lab.dir().join("no-server.sock")),
         host: String::new(),
         tls: bloodraven_mysql::ClientTls::default(),
         port: 0,

@@ -84,7 +84,7 @@ async fn tagged_transactions_are_executed() {
 /// With `caching_sha2_password` and nothing in any server's cache, a controller logs in over plain TCP, and a replica that is
 /// pointed at the source by us replicates, in the clear and encrypted; `report: B71` in part.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cold_cache_keeps_nobody_out() {
+async fn a_cold_cache_keeps_no_replica_out() {
     let lab = two_servers("replication-cold").await;
     create_table(&lab).await;
     let clear = ReplicationTls::configured(ChannelTls::default());

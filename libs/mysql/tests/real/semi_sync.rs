@@ -40,7 +40,7 @@ async fn a_fence_promises_nothing() {
     session.fence_unacknowledged().await.unwrap();
     assert!(
         commit.await.unwrap().is_err(),
-        "nobody is told that the commit is durable"
+        "no client is told that the commit is durable"
     );
     let observed = session.observe().await.unwrap();
     assert!(observed.is_fenced() && !observed.offline_mode, "{observed:?}");
@@ -58,7 +58,7 @@ async fn a_sidecars_fence_promises_nothing() {
     server.let_commits_go().await.unwrap();
     assert!(
         commit.await.unwrap().is_err(),
-        "nobody is told that the commit is durable"
+        "no client is told that the commit is durable"
     );
     server.fence().await.unwrap();
     assert!(!session.semi_sync().await.unwrap().source.unwrap().enabled);

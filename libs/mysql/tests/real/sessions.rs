@@ -22,7 +22,7 @@ async fn applications_are_ended_and_replication_is_not() {
     let mut admin = root(&lab, SOURCE).await;
     let mut other_controller = session(&lab, SOURCE).await;
     let wrong = MysqlOptions {
-        replication_user: "somebody-else".to_owned(),
+        replication_user: "another-user".to_owned(),
         ..options(&lab)
     };
     let mut session = session_with(&lab, SOURCE, wrong).await;
@@ -164,9 +164,9 @@ async fn refused_logins_are_told_apart() {
         ("expired", "PASSWORD EXPIRE", "PASSWORD EXPIRE NEVER"),
         ("locked", "ACCOUNT LOCK", "ACCOUNT UNLOCK"),
         ("certified", "REQUIRE X509", "REQUIRE X509"),
-        ("nobody", "", "the password is wrong"),
+        ("mistyped", "", "the password is wrong"),
     ] {
-        let password = if user == "nobody" { "another" } else { "p" };
+        let password = if user == "mistyped" { "another" } else { "p" };
         let create = format!("CREATE USER '{user}'@'%' IDENTIFIED BY '{password}' {rest}");
         admin.query_drop(create).await.unwrap();
         let options = MysqlOptions::new(user, "p".into(), user, "p".into());

@@ -138,7 +138,7 @@ async fn a_frozen_server_leaves_a_change_unsettled() {
 
 /// After a restart the old connection id belongs to another client, which is left alone; the lost session counts as gone.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_id_of_before_a_restart_hits_nobody() {
+async fn an_id_of_before_a_restart_hits_no_other_client() {
     let lab = one_server("statements-restart").await;
     let mut before = session(&lab, SOURCE).await;
     before.observe().await.unwrap();

@@ -160,7 +160,7 @@ fn is_settled(state: &WorldState, group: &Group) -> bool {
     match (status.phase, &status.active_site) {
         (CachePhase::Ready, Some(site)) => state.caches().is_served_by(group, site),
         // Caches that follow each other do so for ever: one of them is to lead.
-        (CachePhase::Degraded, _) => !status.message.is_empty() && !state.caches().nobody_leads(),
+        (CachePhase::Degraded, _) => !status.message.is_empty() && !state.caches().no_cache_leads(),
         (_, _) => false,
     }
 }

@@ -60,7 +60,7 @@ pub(crate) struct Witness {
     pub(crate) believes_fenced: bool,
     pub(crate) believes_open: bool,
     pub(crate) last_set: String,
-    pub(crate) ordered: BTreeMap<&'static str, Box<Group>>,
+    pub(crate) commanded: BTreeMap<&'static str, Box<Group>>,
     /// How many runs have begun.
     pub(crate) runs: u64,
 }

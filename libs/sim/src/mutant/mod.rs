@@ -105,7 +105,7 @@ mutants! {
     GuardHangsUnderBackup "the guard does not run while a backup keeps events waiting",
     FallsBackToAsync "commits go on after a while without their acknowledgements",
     OfflineModeLeftOn "the program that opens a server leaves its applications shut out",
-    OpenedUnprotected "a target is opened before its commits wait for anybody",
+    OpenedUnprotected "a target is opened before its commits wait for any acker",
     ClientsToldByFence "a fence lets commits go while their clients are connected",
     WritersToldByFence "a fence lets commits go while administrators still write",
     RestWaitedFor "a replica is stopped while its applier waits for the rest of a transaction",

@@ -23,7 +23,7 @@ impl WorldState {
         if !self.errs(Mutant::StaleClaimTrusted) {
             return None;
         }
-        self.witness.ordered.get(who).map(|group| (**group).clone())
+        self.witness.commanded.get(who).map(|group| (**group).clone())
     }
 
     fn is_missing(&self, process: &str) -> bool {
@@ -32,7 +32,7 @@ impl WorldState {
     }
 
     /// A command was given.
-    pub(crate) fn ordered(&mut self, command: &Command) {
+    pub(crate) fn command_given(&mut self, command: &Command) {
         if !self.errs(Mutant::StaleClaimTrusted) {
             return;
         }
@@ -51,7 +51,7 @@ impl WorldState {
             | Command::PublishEmergency(_) => return,
         };
         let group = Box::new(self.api.group().clone());
-        self.witness.ordered.insert(who, group);
+        self.witness.commanded.insert(who, group);
     }
 
     /// What a mistaken record writer writes in place of what it was told to.

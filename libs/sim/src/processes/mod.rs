@@ -113,10 +113,10 @@ impl Processes {
     /// Lets all processes act until `story` is over.
     pub async fn play<T>(self, story: impl Future<Output = T>) -> T {
         let mut roles: FuturesUnordered<_> = self.roles.into_iter().collect();
-        let everybody = async move { while roles.next().await.is_some() {} };
-        let mut everybody = Box::pin(everybody);
+        let all_roles = async move { while roles.next().await.is_some() {} };
+        let mut all_roles = Box::pin(all_roles);
         let story = Box::pin(story);
-        match select(story, everybody.as_mut()).await {
+        match select(story, all_roles.as_mut()).await {
             Either::Left((output, _)) => output,
             Either::Right(((), story)) => story.await,
         }

@@ -243,7 +243,7 @@ impl WorldState {
         }
     }
 
-    pub(crate) fn nobody_stands_still(&self) -> bool {
+    pub(crate) fn no_process_stands_still(&self) -> bool {
         let now = self.now();
         self.processes
             .values()

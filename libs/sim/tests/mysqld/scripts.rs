@@ -435,7 +435,7 @@ fn sessions() -> Vec<(&'static str, Vec<Step>)> {
             ],
         ),
         (
-            "a transaction of whoever is thrown out",
+            "a transaction of a client that is thrown out",
             vec![
                 Does(App, S::Begin),
                 Does(App, WRITE),

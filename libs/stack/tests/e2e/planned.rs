@@ -7,8 +7,8 @@ use bloodraven_types::{Outcome, Phase};
 
 type TestResult = Result<(), Box<dyn std::error::Error>>;
 
-/// A run there and back loses nothing, takes no write twice, has no moment with two writers, and re-points the followers. Who moves the
-/// role gives no statement up: each would have to be killed while writes stand still.
+/// A run there and back loses nothing, takes no write twice, has no moment with two writers, and re-points the followers. The fencer, the
+/// lag watcher and the promoter give no statement up: each would have to be killed while writes stand still.
 /// spec: PF-REQ-01, PF-REQ-10, PF-FEN-02, PF-PRO-01, PF-PUB-01, SB-01, X-PERF-01
 #[tokio::test(flavor = "multi_thread")]
 async fn there_and_back_under_load() -> TestResult {

@@ -186,7 +186,7 @@ pub(crate) fn claimed(kind: ClaimKind) -> ClaimStatus {
     ClaimStatus {
         epoch: Epoch::new(4),
         kind: Some(kind),
-        holder: Some("somebody".to_owned()),
+        holder: Some("another-program".to_owned()),
         since: Some(at(0)),
         ..ClaimStatus::default()
     }

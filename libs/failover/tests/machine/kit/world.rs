@@ -440,7 +440,7 @@ fn keeps_to_its_fields(before: &Group, after: &bloodraven_types::GroupStatus) {
     assert_eq!(after.active_site, before.status.active_site);
     let owned = holder(before);
     if matches!(owned, Claim::Other { .. }) {
-        assert_eq!(after.claim, before.status.claim, "the claim is somebody else's");
+        assert_eq!(after.claim, before.status.claim, "the claim is another program's");
     }
     assert!(after.legacy_run.is_none() || after.legacy_run == before.status.legacy_run);
     if after.planned_failover == before.status.planned_failover {

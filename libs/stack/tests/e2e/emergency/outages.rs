@@ -27,7 +27,7 @@ async fn writes_go_on_without_the_api_server() -> TestResult {
     scene.stack.lab().start(&ProcessName::KubeApiserver).await?;
     scene.stack.settled().await?;
     let group = scene.stack.record().await?;
-    assert_eq!(group.status.emergency, None, "nobody was promoted");
+    assert_eq!(group.status.emergency, None, "no site was promoted");
     assert!(is_writable(&scene.stack, FIRST).await?);
     let (stack, report) = scene.judged(FIRST, &[SECOND, COPY]).await?;
     assert!(report.is_clean(), "{:?}", report.reasons);

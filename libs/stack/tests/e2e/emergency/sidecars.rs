@@ -53,7 +53,7 @@ async fn a_candidate_without_its_sidecar_is_waited_for() -> TestResult {
 async fn a_killed_sidecar_loses_no_write() -> TestResult {
     let scene = Scene::set(StackOptions::for_test("sidecar-dead").with_defaults()).await?;
     scene.stack.kill_sidecar(FIRST).await?;
-    nobody_writes(&scene.stack).await?;
+    no_site_writes(&scene.stack).await?;
     scene.stack.start_sidecar(FIRST)?;
     writes_again(&scene).await?;
     clean(scene).await
@@ -66,16 +66,16 @@ async fn a_killed_sidecar_loses_no_write() -> TestResult {
 async fn a_paused_sidecar_loses_no_write() -> TestResult {
     let scene = Scene::set(StackOptions::for_test("sidecar-paused").with_defaults()).await?;
     scene.stack.pause_sidecar(FIRST)?;
-    nobody_writes(&scene.stack).await?;
+    no_site_writes(&scene.stack).await?;
     scene.stack.resume_sidecar(FIRST)?;
     writes_again(&scene).await?;
     clean(scene).await
 }
 
 /// The group shows that no site takes writes.
-async fn nobody_writes(stack: &Stack) -> TestResult {
-    let nobody = |group: &Group| group.status.active_site.is_none();
-    stack.wait_until("no active site", RECORDED, nobody).await?;
+async fn no_site_writes(stack: &Stack) -> TestResult {
+    let none_active = |group: &Group| group.status.active_site.is_none();
+    stack.wait_until("no active site", RECORDED, none_active).await?;
     assert!(!is_writable(stack, FIRST).await?);
     Ok(())
 }

@@ -81,7 +81,7 @@ async fn assert_left_fenced(stack: &Stack, run: &PlannedFailover) -> TestResult 
         assert_ne!(
             state,
             Some(SiteState::Writable),
-            "nobody was promoted and the source was not opened"
+            "no site was promoted and the source was not opened"
         );
     }
     event(stack, "PlannedFailoverFailed", "SourceLeftFenced (SourceLost)").await?;

@@ -71,7 +71,7 @@ async fn the_name_server_and_the_nodes_follow_there_and_back() -> TestResult {
     .await?;
 
     let report = judge(&stack, ledger).await?;
-    assert_eq!(report.period_count, 3, "there and back, and nobody in between");
+    assert_eq!(report.period_count, 3, "there and back, and no other writer in between");
     stack.kubectl(["delete", "mfg", "orders"]).await?;
     tainted(&stack, &[]).await?;
     stack.down().await?;

@@ -65,7 +65,7 @@ async fn followers_dns_and_tagged_transactions_follow() -> TestResult {
     goes_on(&ledger).await?;
     all_follow(&stack, "iad", ["pdx", "ord"]).await?;
     let report = judge(&stack, ledger).await?;
-    assert_eq!(report.period_count, 3, "there and back, and nobody in between");
+    assert_eq!(report.period_count, 3, "there and back, and no other writer in between");
     stack.down().await?;
     Ok(())
 }
@@ -111,7 +111,7 @@ async fn all_follow(stack: &Stack, primary: &str, followers: [&str; 2]) -> TestR
         })
         .await?;
     }
-    assert_eq!(follows(stack, primary).await?, None, "the primary follows nobody");
+    assert_eq!(follows(stack, primary).await?, None, "the primary follows no site");
     let converged = |group: &Group| {
         followers.iter().all(|follower| {
             let site = group.status.sites.iter().find(|site| site.name == *follower);

@@ -207,7 +207,7 @@ impl Played {
 
 impl fmt::Display for Cell {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let program = self.program.map_or("nobody", Program::name);
+        let program = self.program.map_or("no program", Program::name);
         let program = program.trim_start_matches("bloodraven-");
         write!(formatter, "{program:<18} {:<14}", self.moment.to_string())?;
         if self.pause.is_zero() {
@@ -276,7 +276,7 @@ async fn delete_stream(stack: &Stack) -> Result<(), Failure> {
             None => unheard = true,
         }
         if started.elapsed() > STREAM_BUDGET {
-            return Err(failure("nobody answered that the stream was deleted"));
+            return Err(failure("no NATS server answered that the stream was deleted"));
         }
     }
 }

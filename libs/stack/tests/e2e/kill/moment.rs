@@ -39,7 +39,7 @@ pub(crate) enum KillPoint {
     Promoting,
     /// `Promoting`: the target is open, and no program has heard of it (PF-PRO-06).
     Opened,
-    /// The promotion is confirmed and recorded; the publisher has not taken up its order.
+    /// The promotion is confirmed and recorded; the publisher has not taken up its command.
     Recorded,
     /// `Publishing`: its record has just been announced.
     Publishing,

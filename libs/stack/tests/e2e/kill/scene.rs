@@ -51,7 +51,7 @@ impl<'a> Scene<'a> {
     /// Waits until every site is as it should be, and sets the scene for the next run.
     pub(crate) async fn set(stack: &'a Stack) -> Result<Self, Failure> {
         let source = stack.active_site().await?;
-        let what = format!("{source} being active and everybody replicating from it");
+        let what = format!("{source} being active and every other site replicating from it");
         stack
             .wait_until(&what, SETTLE_BUDGET, |group| {
                 bloodraven_stack::is_followed(group, &source)

@@ -62,7 +62,7 @@ async fn a_group_made_anew_inherits_nothing() -> TestResult {
         assert_eq!(
             writable_sites(&stack).await?,
             [""; 0],
-            "nobody acts for an object that is gone"
+            "no program acts for an object that is gone"
         );
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -79,7 +79,7 @@ async fn a_group_made_anew_inherits_nothing() -> TestResult {
 
 /// The target, then the source, is taken out of the spec while the target is waited for: the run ends at once with its
 /// source left fenced and no server is touched. The target is taken out while the promoter is frozen right before its
-/// first statement: the run ends unconfirmed, and the promoter finds that its order is over when it goes on.
+/// first statement: the run ends unconfirmed, and the promoter finds that its command is over when it goes on.
 /// spec: PF-CLM-07
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_taken_out_of_the_spec_ends_the_run() -> TestResult {

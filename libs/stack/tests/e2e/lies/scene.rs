@@ -78,7 +78,7 @@ pub(crate) async fn settled(stack: &Stack) -> TestResult<(String, &'static str)>
             && says("Ready", "True")
             && says("Degraded", "False")
     };
-    let what = format!("{source} being active and everybody following it");
+    let what = format!("{source} being active and every other site following it");
     stack.wait_until(&what, SETTLE, holds).await?;
     let target = if source == "iad" { "pdx" } else { "iad" };
     Ok((source, target))

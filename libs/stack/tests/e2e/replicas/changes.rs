@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::support::{TestResult, writable_sites};
 
-/// How long a run may take in which a leader is lost: its Lease, the repetition of its order, and a busy machine.
+/// How long a run may take in which a leader is lost: its Lease, the repetition of its command, and a busy machine.
 const RUN: Duration = Duration::from_secs(60);
 const FENCE: &str = "SET GLOBAL super_read_only = ON";
 const OPEN: &str = "SET GLOBAL super_read_only = OFF";
@@ -170,7 +170,7 @@ async fn a_woken_leader_stands_by() -> TestResult {
 /// while the application writes and two failovers are under way. Both succeed, and no write is lost.
 /// spec: PF-DUR-12; report: B46
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rolling_restart_disturbs_nobody() -> TestResult {
+async fn a_rolling_restart_disturbs_no_run() -> TestResult {
     let stack = stack("rolling").await?;
     let ledger = stack.start_ledger().await?;
     for (number, target) in [(0, "pdx"), (1, "iad")] {

@@ -36,7 +36,7 @@ async fn a_diverged_primary_comes_back_by_a_copy() -> TestResult {
         .emergency
         .as_deref()
         .and_then(|run| run.target_site.clone());
-    let primary = primary.ok_or("nobody was promoted")?.to_string();
+    let primary = primary.ok_or("no site was promoted")?.to_string();
     is_active(&stack, &primary).await?;
     stack.lab().start(&mysqld("iad")).await?;
 
