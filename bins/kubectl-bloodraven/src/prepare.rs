@@ -34,8 +34,6 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const SETTLED: Duration = Duration::from_secs(5);
 /// Pause between two attempts.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// How often the claim is given back, when another writer changes the group in between.
-const ATTEMPTS: u32 = 10;
 /// After how long the claim lapses when this program is killed. Each step renews it.
 const CLAIM: ConfigDuration = ConfigDuration::seconds(1800);
 /// The status of a group that controllers look after is not older.

@@ -97,7 +97,7 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     });
     let cancel = context.cancel.clone();
     context.tasks.spawn_loop("holder", async move {
-        outlive(cancel.cancelled(), actor.live(questions, specs)).await;
+        Box::pin(outlive(cancel.cancelled(), actor.live(questions, specs))).await;
         Ok::<(), BoxError>(())
     });
     Ok(())
