@@ -33,6 +33,12 @@ impl LongTests {
         }
     }
 
+    /// Whether the item at this place of a list is played. Neighbours take about as long, so they go to different parts.
+    #[must_use]
+    pub fn has(self, place: u64) -> bool {
+        self == Self::All || self == Self::Part(place % PARTS + 1)
+    }
+
     /// The part's share of what is counted from 0 to `whole`.
     #[must_use]
     pub fn of(self, whole: u64) -> std::ops::Range<u64> {

@@ -10,7 +10,7 @@ use bloodraven_xtask::{LongTests, PART_VARIABLE, SITUATIONS_VARIABLE, Workspace}
 
 use super::level::{Count, is_provided, needs_servers, provided, test_targets};
 
-use super::situations_folder;
+use super::{situations_folder, stacks};
 
 /// Runs the level's tests whose names contain `filter`.
 pub(crate) fn run(
@@ -21,7 +21,10 @@ pub(crate) fn run(
     let Some(arguments) = arguments(workspace, level)? else {
         return Ok(Count::default());
     };
-    let own: Vec<&str> = filter.into_iter().collect();
+    let left_out = stacks::left_out(workspace, level, (filter, long))?;
+    let mut own: Vec<&str> = filter.into_iter().collect();
+    own.extend((!left_out.is_empty()).then_some("--exact"));
+    own.extend(left_out.iter().flat_map(|name| ["--skip", name]));
     let mut count = play(workspace, (level, long), &arguments, &own)?;
     let provided = provided(level);
     if !provided.is_empty() {

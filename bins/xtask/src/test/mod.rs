@@ -12,6 +12,7 @@ mod cargo_test;
 mod junit;
 mod level;
 mod nextest;
+mod stacks;
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -78,9 +79,7 @@ fn play(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Level, Co
     }
     let nextest = !options.no_nextest && nextest::is_installed(workspace);
     if !nextest {
-        println!(
-            "cargo-nextest is not used; the tests run under cargo test, those that start a whole stack all of them"
-        );
+        println!("cargo-nextest is not used; the tests run under cargo test, which takes longer");
     }
     let all = options.all || std::env::var_os(ALL_VARIABLE).is_some_and(|value| value == "1");
     let long = LongTests::asked_for(workspace, all, options.part);

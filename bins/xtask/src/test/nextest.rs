@@ -12,11 +12,7 @@ use serde::Deserialize;
 
 use super::level::{Count, SERVER_TARGETS, ignore_reason, is_provided, provided};
 
-use super::{junit, situations_folder};
-
-/// The long tests in nextest's filter language: those that start a whole stack, but for the few that say at once whether it works. Tests
-/// that play a matrix choose a part of it themselves.
-const LONG: &str = "(binary(e2e) - test(/^(kill|planned|plugin)::|^emergency::killed::|^one_writer::cut::/))";
+use super::{junit, situations_folder, stacks};
 
 /// How many tests on real servers run side by side, as `.config/nextest.toml` says.
 const SERVER_TESTS: usize = 3;
@@ -66,20 +62,15 @@ pub(crate) fn run(
         let mut command = nextest(workspace, "run", expression, filter);
         command.env(PART_VARIABLE, long.to_string());
         if level == Level::Lab {
-            // Most of them wait for servers most of the time.
+            // Most of them wait for servers most of the time. One more is the test that does nothing but wait for frozen programs.
             let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
-            command.arg(format!("--test-threads={}", processors.max(SERVER_TESTS)));
+            command.arg(format!("--test-threads={}", processors.max(SERVER_TESTS + 1)));
         }
         command
     };
-    let mut count = match long {
-        LongTests::Part(_) if level == Level::Lab && filter.is_none() => {
-            let mut part = command(&format!("{expression} & {LONG}"));
-            part.args(["--partition", &format!("hash:{long}")]);
-            play(workspace, part)?.plus(&play(workspace, command(&format!("{expression} - {LONG}")))?)
-        }
-        LongTests::All | LongTests::Part(_) => play(workspace, command(&expression))?,
-    };
+    let left_out = stacks::left_out(workspace, level, (filter, long))?;
+    let left_out: Vec<String> = left_out.iter().map(|name| format!(" - test(={name})")).collect();
+    let mut count = play(workspace, command(&format!("{expression}{}", left_out.concat())))?;
     let provided = provided(level);
     if !provided.is_empty() {
         let named: Vec<String> = provided.iter().map(|prefix| format!("test({prefix})")).collect();
