@@ -55,6 +55,12 @@ enum Verb {
 }
 
 fn main() -> ExitCode {
+    // After a panic a release build would abort, and leave a core file with passwords and keys.
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report(panic);
+        std::process::exit(101);
+    }));
     let arguments = Arguments::parse_from(probe::own_arguments(std::env::args_os()));
     match run(arguments.verb) {
         Ok(()) => ExitCode::SUCCESS,

@@ -21,6 +21,12 @@ use tokio::runtime::Runtime;
 const CONNECT: Duration = Duration::from_secs(10);
 
 fn main() -> ExitCode {
+    // After a panic a release build would abort, and leave a core file with passwords and keys.
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report(panic);
+        std::process::exit(101);
+    }));
     if std::env::args_os().len() > 1 || std::io::stdin().is_terminal() {
         eprintln!(
             "this is a part of the kubectl plugin; use: kubectl bloodraven prepare GROUP, or kubectl bloodraven doctor GROUP"

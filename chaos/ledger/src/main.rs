@@ -133,6 +133,12 @@ impl FromStr for NamedEndpoint {
 }
 
 fn main() -> ExitCode {
+    // After a panic a release build would abort, and leave a core file with its password.
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report(panic);
+        std::process::exit(101);
+    }));
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {

@@ -85,6 +85,10 @@ fn begin(workspace: &Workspace, needed: &Needed<'_>, screen: &Arc<Screen>) -> mp
             // It runs for less than a second, and shares nothing with the other programs that would have to be built again.
             command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "0");
         }
+        if needed.build == Build::Demonstration {
+            // A demonstration that panics has to stop its servers.
+            command.env("CARGO_PROFILE_RELEASE_PANIC", "unwind");
+        }
         if needed.build.is_static() {
             link_statically(&mut command);
         }

@@ -110,8 +110,8 @@ impl Build {
             Self::Devtools => 750.0,
             Self::Demonstration => 1000.0,
             Self::Everything | Self::DevImage => 1050.0,
-            Self::Plugin => 600.0,
-            Self::Image => 1500.0,
+            Self::Plugin => 500.0,
+            Self::Image => 1000.0,
         }
     }
 }

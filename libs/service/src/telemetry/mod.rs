@@ -129,7 +129,7 @@ fn exit_on_panic(info: &std::panic::PanicHookInfo<'_>) {
         backtrace,
         "panic"
     );
-    tracing::info!(exitCode = PANICKED, ending = "Panicked", "ended");
+    tracing::info!(target: "bloodraven_service::run", exitCode = PANICKED, ending = "Panicked", "ended");
     std::process::exit(PANICKED);
 }
 
