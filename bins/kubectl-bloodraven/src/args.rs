@@ -288,15 +288,10 @@ impl Kind {
     }
 
     /// The word on the command line.
-    pub(crate) const fn as_argument(self) -> &'static str {
-        match self {
-            Self::Update => "update",
-            Self::Restore => "restore",
-            Self::Bootstrap => "bootstrap",
-            Self::KeyringRotation => "keyring-rotation",
-            Self::Recovery => "recovery",
-            Self::DragonflyUpgrade => "dragonfly-upgrade",
-        }
+    pub(crate) fn as_argument(self) -> String {
+        self.to_possible_value()
+            .map(|word| word.get_name().to_owned())
+            .unwrap_or_default()
     }
 }
 

@@ -68,7 +68,10 @@ fn kinds_have_their_words() {
         ("dragonfly-upgrade", ClaimKind::DragonflyUpgrade),
     ] {
         let options = claim_arguments(&format!("kubectl-bloodraven claim orders --kind {word} --owner ci"));
-        assert_eq!((options.kind.of_record(), options.kind.as_argument()), (kind, word));
+        assert_eq!(
+            (options.kind.of_record(), options.kind.as_argument()),
+            (kind, word.to_owned())
+        );
     }
     for word in ["planned-failover", "emergency", "nothing"] {
         let line = format!("kubectl-bloodraven claim orders --kind {word} --owner ci");

@@ -29,9 +29,6 @@ pub struct Package {
     /// Its licence, as an SPDX expression or in an older spelling of one.
     #[serde(default)]
     pub license: Option<String>,
-    /// Where it comes from; absent for ours.
-    #[serde(default)]
-    pub source: Option<String>,
     /// Where its manifest is.
     pub manifest_path: PathBuf,
     /// Its libraries, programs and tests.

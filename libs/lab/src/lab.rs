@@ -79,7 +79,7 @@ impl Lab {
         Self::attach_to(&dir)
     }
 
-    /// Like [`Lab::attach`] for a lab whose state is in `dir` (a `base_dir` of the caller's choice).
+    /// Like [`Lab::attach`] for a lab whose state is in `dir`.
     ///
     /// # Errors
     /// `State` or `Io` when there is no readable state.
@@ -243,11 +243,7 @@ impl Lab {
 
     /// Makes the lab's folder and its first state, so that whatever happens next can be cleaned up.
     fn create(options: &LabOptions) -> Result<Self, LabError> {
-        let base = options
-            .base_dir
-            .clone()
-            .or_else(|| state::base_dirs().into_iter().next())
-            .unwrap_or_default();
+        let base = state::base_dirs().into_iter().next().unwrap_or_default();
         files::create_dir(&base)?;
         let dir = state::lab_dir(&base, &options.name);
         if let Err(source) = files::create_private_dir(&dir) {

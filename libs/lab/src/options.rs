@@ -93,8 +93,6 @@ pub struct LabOptions {
     /// Ports to use instead of free ones, by port name: `mysql-iad`, `mysql-iad-admin`, `mysql-iad-sidecar`, `nats-1`, `nats-1-cluster`,
     /// `nats-1-monitoring`, `etcd`, `etcd-peer`, `kube-apiserver`, `valkey-iad`, `knot`.
     pub ports: BTreeMap<String, u16>,
-    /// Folder under which the lab's folder is made; `/dev/shm` when that is memory, else the cache folder.
-    pub base_dir: Option<PathBuf>,
     /// Folders whose `*.yaml` manifests are applied in this order, custom resource definitions before all others.
     /// Folders that do not exist are left out.
     pub manifests: Vec<PathBuf>,
@@ -137,7 +135,6 @@ impl Default for LabOptions {
             unprepared: false,
             mysqld_config: Vec::new(),
             ports: BTreeMap::new(),
-            base_dir: None,
             manifests: Vec::new(),
             namespace: "default".to_owned(),
             apis: Vec::new(),

@@ -174,11 +174,6 @@ impl ReadinessCheck {
     pub fn unready(&self, reason: impl Into<String>) {
         lock(&self.state).checks.insert(self.name.clone(), Some(reason.into()));
     }
-
-    /// Takes the check off the list, when what it was about is gone for good.
-    pub fn remove(self) {
-        lock(&self.state).checks.remove(&self.name);
-    }
 }
 
 impl Heartbeat {
@@ -241,7 +236,7 @@ mod tests {
         assert!(health.not_ready().is_empty());
         bus.unready("no server answers");
         assert_eq!(names(health.not_ready()), ["bus: no server answers"]);
-        bus.remove();
+        bus.ready();
         assert!(health.not_ready().is_empty());
         health.stopping();
         assert_eq!(names(health.not_ready()), ["process: stopping"]);

@@ -75,7 +75,6 @@ pub struct Service {
     buckets: Vec<Buckets>,
     describe: Vec<fn()>,
     args: Option<Vec<OsString>>,
-    sources: Option<Sources>,
 }
 
 /// Runs a program: [`Service`] without options.
@@ -99,7 +98,6 @@ impl Service {
             buckets: Vec::new(),
             describe: Vec::new(),
             args: None,
-            sources: None,
         }
     }
 
@@ -117,11 +115,10 @@ impl Service {
         self
     }
 
-    /// Takes arguments and environment from here and not from the process, for tests.
+    /// Takes the arguments from here and not from the process, for tests.
     #[must_use]
-    pub fn with_input(mut self, args: Vec<OsString>, sources: Sources) -> Self {
+    pub fn with_args(mut self, args: Vec<OsString>) -> Self {
         self.args = Some(args);
-        self.sources = Some(sources);
         self
     }
 
@@ -185,7 +182,7 @@ impl Service {
             let _ = error.print();
             if error.use_stderr() { USAGE } else { 0 }
         })?;
-        let mut sources = self.sources.take().unwrap_or_else(Sources::from_process);
+        let mut sources = Sources::from_process();
         args.add_to(&mut sources);
         let loaded = load::<C>(&sources).map_err(|errors| {
             if let Some(effective) = errors.effective.as_ref().filter(|_| args.print_config) {

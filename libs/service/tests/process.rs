@@ -7,7 +7,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, ChildStderr, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use bloodraven_service::config::{CommonConfig, Sources};
+use bloodraven_service::config::CommonConfig;
 use bloodraven_service::{BoxError, Context, Service};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -27,7 +27,7 @@ fn child() {
         .chain(args.split_whitespace())
         .map(OsString::from)
         .collect();
-    let service = Service::new("child", "1.2.3", "Does as the test says.").with_input(args, Sources::from_process());
+    let service = Service::new("child", "1.2.3", "Does as the test says.").with_args(args);
     let code = service.run_to_code(async move |context: Context<CommonConfig>| {
         match mode.as_str() {
             "polite" => context.tasks.spawn_loop("waiter", wait(context.clone())),

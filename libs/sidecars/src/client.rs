@@ -6,7 +6,7 @@ use std::time::Duration;
 use bloodraven_ports::{AllowedHosts, SidecarError, Sidecars};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::lease::{Consented, Promise, SidecarStatus};
-use bloodraven_types::{GroupKey, LeaseDuration, LeaseEpoch, SiteName};
+use bloodraven_types::{GroupKey, LeaseDuration, LeaseEpoch, SiteName, names};
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::credentials::Credentials;
-use crate::identity::{server_name, sidecar_name};
+use crate::identity::server_name;
 use crate::wire::{BODY_LIMIT, CONSENT, ConsentBody, ConsentedBody, PROMISE, PromiseBody, Refusal, STATUS};
 
 /// The sidecars of other sites.
@@ -105,7 +105,7 @@ async fn exchange(
     body: Vec<u8>,
 ) -> Result<(StatusCode, Bytes), String> {
     let text = |error: &dyn std::fmt::Display| error.to_string();
-    let name = sidecar_name(group, &site.name);
+    let name = names::sidecar_certificate(group, &site.name);
     let name = server_name(&name).ok_or_else(|| format!("{name} is no name that a certificate can carry"))?;
     let host = site.host.trim_start_matches('[').trim_end_matches(']');
     let stream = TcpStream::connect((host, site.sidecar_port))

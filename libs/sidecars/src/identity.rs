@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bloodraven_types::{GroupKey, SiteName, Timestamp, names};
+use bloodraven_types::Timestamp;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
@@ -42,16 +42,6 @@ pub enum IdentityError {
         /// What the library said.
         detail: String,
     },
-}
-
-/// The name of the certificates of controllers.
-pub fn controller_name() -> String {
-    names::CONTROLLER_CERTIFICATE.to_owned()
-}
-
-/// The name of the certificate of a site's sidecar.
-pub fn sidecar_name(group: &GroupKey, site: &SiteName) -> String {
-    names::sidecar_certificate(group, site)
 }
 
 /// The name as TLS wants it; a site or group whose name is none has no certificate either.

@@ -18,6 +18,6 @@ mod wire;
 
 pub use client::SidecarClient;
 pub use credentials::Credentials;
-pub use identity::{Identity, IdentityError, controller_name, sidecar_name};
+pub use identity::{Identity, IdentityError};
 pub use proof::{certificate_end, is_signed, proves};
 pub use server::{Answer, Request, Responder, serve};

@@ -5,8 +5,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_types::GroupKey;
 pub use bloodraven_types::lease::{SidecarAnswer as Answer, SidecarRequest as Request};
+use bloodraven_types::{GroupKey, names};
 use bytes::Bytes;
 use http::{Method, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
 use crate::credentials::Credentials;
-use crate::identity::{carries, controller_name, sidecar_name};
+use crate::identity::carries;
 use crate::wire::{BODY_LIMIT, CONSENT, ConsentBody, ConsentedBody, PROMISE, PromiseBody, Refusal, STATUS};
 
 /// Connections served at once: a few peers and controllers, each with one request at a time.
@@ -129,11 +129,11 @@ fn understood(
 ) -> Result<Request, (StatusCode, String)> {
     let malformed = |error: serde_json::Error| (StatusCode::BAD_REQUEST, error.to_string());
     let forbidden = |detail: String| (StatusCode::FORBIDDEN, detail);
-    let is_controller = carries(peer, &controller_name());
+    let is_controller = carries(peer, names::CONTROLLER_CERTIFICATE);
     match (method.as_str(), path) {
         ("POST", PROMISE) => {
             let body: PromiseBody = serde_json::from_slice(body).map_err(malformed)?;
-            let name = sidecar_name(group, &body.site);
+            let name = names::sidecar_certificate(group, &body.site);
             if !carries(peer, &name) {
                 return Err(forbidden(format!("the certificate is not that of {name}")));
             }

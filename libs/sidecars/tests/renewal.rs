@@ -9,12 +9,11 @@ use std::time::{Duration, Instant};
 use bloodraven_ports::{AllowedHosts, Clock as _, Sidecars as _};
 use bloodraven_service::SystemClock;
 use bloodraven_sidecars::{
-    Answer, Credentials, Identity, Request, Responder, SidecarClient, certificate_end, controller_name, proves, serve,
-    sidecar_name,
+    Answer, Credentials, Identity, Request, Responder, SidecarClient, certificate_end, proves, serve,
 };
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::lease::SidecarStatus;
-use bloodraven_types::{GroupKey, SiteName};
+use bloodraven_types::{GroupKey, SiteName, names};
 use tempfile::TempDir;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -143,8 +142,12 @@ impl Scene {
             let of = dir.path().join(generation);
             authority(&of);
             let days = if generation == "old" { 10 } else { 20 };
-            issue(&of.join("sidecar"), &sidecar_name(&group, &SiteName::from("iad")), days);
-            issue(&of.join("controller"), &controller_name(), days);
+            issue(
+                &of.join("sidecar"),
+                &names::sidecar_certificate(&group, &SiteName::from("iad")),
+                days,
+            );
+            issue(&of.join("controller"), names::CONTROLLER_CERTIFICATE, days);
         }
         let old = dir.path().join("old");
         let at_sidecar = Mounted::new(dir.path().join("at-sidecar"), &old.join("sidecar"));

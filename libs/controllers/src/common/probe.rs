@@ -1,6 +1,5 @@
 //! One look at several sites at once, each with its own answer: the slowest never hides the others.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use bloodraven_failover::detection::Look;
@@ -8,10 +7,10 @@ use bloodraven_failover::judge::{Answer, Answers};
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, SiteName, SiteState};
-use futures::future::{Either, select};
 
 use crate::common::sessions::Sessions;
 use crate::common::step_context::StepContext;
+use crate::common::time::timeout;
 
 /// How long a site may take to answer a look. Looks are taken while no application can write, so a hung site must not add its statement and
 /// connect timeouts to the outage (report B34); a caller that needs the answer asks again.
@@ -114,14 +113,12 @@ async fn within<D: Database, S: GroupStore, C: Clock>(
     deadline: Duration,
 ) -> Option<Result<ServerObservation, DatabaseError>> {
     let address = ServerAddress::administrative(site);
-    match select(pin!(look(&ctx.sessions, &address)), pin!(ctx.clock.sleep(deadline))).await {
-        Either::Left((answer, _)) => Some(answer),
-        Either::Right(((), _)) => {
-            // What is idle there hangs as well.
-            ctx.sessions.forget(&address);
-            None
-        }
+    let answer = timeout(&ctx.clock, deadline, look(&ctx.sessions, &address)).await;
+    if answer.is_none() {
+        // What is idle there hangs as well.
+        ctx.sessions.forget(&address);
     }
+    answer
 }
 
 /// A session that was cut while it was idle is no answer of the server: then a new one is opened.

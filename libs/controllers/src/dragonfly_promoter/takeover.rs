@@ -11,11 +11,11 @@ use bloodraven_types::cache::CacheSiteRole;
 use bloodraven_types::command::TakeOverCache;
 use bloodraven_types::fact::{CacheFailed, CacheTakenOver, Fact};
 use bloodraven_types::{Group, Reason, RunId, SiteName};
-use futures::future::{Either, select};
 
 use super::gate::Moved;
 use super::{CacheContext, MysqlWatch, another_writer, failed};
 use crate::common::step_context::{CLAIM_HOLDS_FOR, CancelFlag, GivenCommand, Refused};
+use crate::common::time::timeout;
 
 /// Between two looks at MySQL that does not answer.
 const RETRY: Duration = Duration::from_millis(500);
@@ -60,11 +60,8 @@ pub async fn take_over_cache<K: Cache, L: CachePublication, D: Database, S: Grou
         None => {}
     }
     let gate = ctx.gate.pass(&given.about.group);
-    let patience = ctx.ctx.clock.sleep(takeover.time_to_begin());
-    futures::pin_mut!(gate, patience);
-    let _passed = match select(gate, patience).await {
-        Either::Left((passed, _)) => passed,
-        Either::Right(((), _)) => return Ok(too_late("other work on the caches did not end in time")),
+    let Some(_passed) = timeout(&ctx.ctx.clock, takeover.time_to_begin(), gate).await else {
+        return Ok(too_late("other work on the caches did not end in time"));
     };
     Box::pin(takeover.behind_the_gate(claimed)).await
 }

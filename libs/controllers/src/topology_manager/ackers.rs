@@ -4,17 +4,16 @@
 //! The receivers stay stopped while the emergency holds the claim. A site that is a follower afterwards is started again by the next pass
 //! of [`crate::topology_manager::converge`], however the emergency ends.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use bloodraven_failover::durability;
 use bloodraven_failover::lease::AckersStopped;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore};
 use bloodraven_types::{Group, HolderIdentity, RunRef, SiteName};
-use futures::future::{Either, select};
 
 use crate::common::step_context::{CancelFlag, StepContext};
 use crate::common::stop_receiver::stop_one;
+use crate::common::time::timeout;
 
 /// How long one acker may take. A proof needs them, and the lease ends meanwhile.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -29,11 +28,8 @@ pub(super) async fn stop<D: Database, S: GroupStore, C: Clock>(
 ) -> Option<AckersStopped> {
     let quorum = durability::revocable(group, &former.site, former.server_uuid)?;
     let stops = quorum.ackers.iter().map(|site| async move {
-        let stop = pin!(stop_one(ctx, (about, cancel), (site, PATIENCE), silence));
-        match select(stop, pin!(ctx.clock.sleep(PATIENCE))).await {
-            Either::Left((true, _)) => Some(site.clone()),
-            Either::Left((false, _)) | Either::Right(_) => None,
-        }
+        let stop = stop_one(ctx, (about, cancel), (site, PATIENCE), silence);
+        timeout(&ctx.clock, PATIENCE, stop).await?.then(|| site.clone())
     });
     let stopped: Vec<SiteName> = futures::future::join_all(stops).await.into_iter().flatten().collect();
     (stopped.len() >= quorum.needed).then(|| AckersStopped {

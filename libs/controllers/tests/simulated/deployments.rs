@@ -6,32 +6,14 @@ use bloodraven_failover::claimant::{self, Claimant};
 use bloodraven_ports::GroupStore as _;
 use bloodraven_sim::random::Random;
 use bloodraven_sim::setting::TARGET;
+use bloodraven_sim::story::deployment_hold as hold;
 use bloodraven_sim::{FaultPoint, Setting, World};
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::hold::DeploymentHold;
 use bloodraven_types::words::DeferReason;
-use bloodraven_types::{
-    ConfigDuration, EventReason, Group, ObjectUid, Outcome, Phase, Reason, ResourceVersion, WaitReason,
-};
+use bloodraven_types::{ConfigDuration, EventReason, Group, Outcome, Phase, Reason, WaitReason};
 
 use crate::common::ending;
 use crate::story::{WRITES_AT_START, play, until_ended};
-
-fn hold(group: &Group, version: &str) -> DeploymentHold {
-    DeploymentHold {
-        name: "hold.deploy.web.orders".to_owned(),
-        uid: ObjectUid::new("lease-1"),
-        resource_version: ResourceVersion::new(version),
-        group: group.key.clone(),
-        group_uid: Some(group.uid.clone()),
-        operation: "deploy".to_owned(),
-        instance: "web".to_owned(),
-        holder: "ci".to_owned(),
-        duration: ConfigDuration::seconds(30),
-        topology_generation: 0,
-        since: None,
-    }
-}
 
 fn deferral(world: &World) -> Option<DeferReason> {
     let group = world.group();

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! sidecar beside the server ─► Holder       renew, fence in time, release            (never unfences)
-//! sidecar of a peer         ─► PromiseBook  failsafe promises, consent to an epoch   (kept on disk)
+//! sidecar of a peer         ─► Promises     failsafe promises, consent to an epoch   (kept on disk)
 //! both, as one process      ─► Sidecar      looks, the guard, the self-test          (what its loop carries out)
 //! manager and promoter      ─► change::*    what a conditioned write makes of the lease
 //!                           ─► Waiter       may this candidate be opened now, and by which proof

@@ -15,12 +15,12 @@ use crate::error::LabError;
 /// Pause after a connection could not be accepted.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A proxy before one server, with faults for one caller and faults for the others. Dropping it ends all connections.
+/// A proxy before one server, with faults for one caller and none for the others. Dropping it ends all connections.
 #[derive(Debug)]
 pub struct CallerProxy {
     address: SocketAddr,
     caller: TcpFaultProxy,
-    others: TcpFaultProxy,
+    _others: TcpFaultProxy,
     _end: DropGuard,
 }
 
@@ -50,7 +50,7 @@ impl CallerProxy {
         Ok(Self {
             address,
             caller: of_caller,
-            others: of_others,
+            _others: of_others,
             _end: end.drop_guard(),
         })
     }
@@ -65,12 +65,6 @@ impl CallerProxy {
     #[must_use]
     pub const fn caller(&self) -> &TcpFaultProxy {
         &self.caller
-    }
-
-    /// The faults of all other callers' connections.
-    #[must_use]
-    pub const fn others(&self) -> &TcpFaultProxy {
-        &self.others
     }
 }
 
@@ -173,7 +167,6 @@ mod tests {
         assert_eq!(greeting(&ours).await, None);
         assert!(greeting(&anothers).await.is_some());
         ours.caller().heal();
-        ours.others().set_both(TcpFault::BlackHole);
         assert!(greeting(&ours).await.is_some());
     }
 }

@@ -4,7 +4,7 @@
 //! ```text
 //! program ─► HttpFaultProxy ── first rule that matches ─► kube-apiserver
 //! program ─► TcpFaultProxy  ── one fault for each direction ─► MySQL, NATS, Valkey
-//! program ─► CallerProxy    ── the same, for one caller and for the others ─► sidecars
+//! program ─► CallerProxy    ── the same, for one caller and not the others ─► sidecars
 //! ```
 //!
 //! Without a fault both pass everything on. They run in this process, so a fault ends at the latest with the test.

@@ -41,10 +41,7 @@ pub(crate) fn plan(
     };
     if node.socket.as_os_str().len() > SOCKET_PATH_LENGTH {
         let reason = format!("{} is too long for a Unix socket", node.socket.display());
-        return Err(LabError::Option {
-            option: "base_dir",
-            reason,
-        });
+        return Err(LabError::Option { option: "name", reason });
     }
     let tree = ExtractedTree::of(Part::Mysql)?;
     let mut command = tree.command("usr/sbin/mysqld")?.into_iter();

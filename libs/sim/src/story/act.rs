@@ -182,7 +182,7 @@ impl WorldState {
             OnObject::Claimed(kind, _) => self.claim_as_rival(*kind),
             OnObject::FailedOver(site) => self.fail_over_as_rival(site),
             OnObject::Held(_) => {
-                let hold = deployment_hold(self.api.group());
+                let hold = deployment_hold(self.api.group(), "1");
                 self.api.holds.push(hold);
             }
             OnObject::HoldAcknowledged => self.acknowledge_hold(),
@@ -372,11 +372,12 @@ impl WorldState {
     }
 }
 
-fn deployment_hold(group: &Group) -> DeploymentHold {
+/// A deployment's hold on the group, as this version of its Lease shows it.
+pub fn deployment_hold(group: &Group, version: &str) -> DeploymentHold {
     DeploymentHold {
         name: "hold.deploy.web.orders".to_owned(),
         uid: ObjectUid::new("lease-1"),
-        resource_version: ResourceVersion::new("1"),
+        resource_version: ResourceVersion::new(version),
         group: group.key.clone(),
         group_uid: Some(group.uid.clone()),
         operation: "deploy".to_owned(),

@@ -17,6 +17,7 @@ mod shrink;
 mod tell;
 mod trace;
 
+pub use act::deployment_hold;
 pub use disturbance::{Disturbance, OnApi, OnCache, OnObject, OnProcess, OnServer, What, When};
 pub use lease::{TROUBLE_UNTIL, Terms};
 pub use script::{FAULTS_UNTIL, Plot, REQUEST_AT, Script};

@@ -9,7 +9,7 @@ use bloodraven_types::record::{Sessions, TakeoverMethod};
 use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason, StepState};
 use serde_json::json;
 
-type TestResult<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+use crate::support::{TestResult, end};
 
 const RUN: Duration = Duration::from_secs(90);
 const SOON: Duration = Duration::from_secs(30);
@@ -23,10 +23,6 @@ async fn move_to(stack: &Stack, target: &str) -> TestResult<PlannedFailover> {
     let asked = stack.annotate(target).await?;
     let group = stack.wait_for_end(&asked, RUN).await?;
     Ok(asked.run(&group).ok_or("no run")?.clone())
-}
-
-fn end(run: &PlannedFailover) -> Option<(Outcome, Option<Reason>)> {
-    run.result.as_ref().map(|result| (result.outcome, result.reason))
 }
 
 fn role(group: &Group, site: &str) -> Option<CacheSiteRole> {

@@ -387,6 +387,11 @@ pub(crate) async fn judge(stack: &Stack, ledger: RunningLedger) -> TestResult<Re
     Ok(report)
 }
 
+/// A session of an application at a site, past the Service.
+pub(crate) async fn application(stack: &Stack, site: &str) -> TestResult<Conn> {
+    Ok(Conn::new(stack.lab().mysql_opts(site, MysqlAccount::App)?).await?)
+}
+
 /// This moment.
 #[expect(
     clippy::disallowed_methods,

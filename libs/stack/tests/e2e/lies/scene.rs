@@ -4,9 +4,8 @@ use std::time::{Duration, Instant};
 
 use bloodraven_failover::claim::{self, Claim};
 use bloodraven_stack::lab::{HttpFault, HttpRule, RuleHandle};
-use bloodraven_stack::{Program, Stack};
-use bloodraven_types::words::ConvergenceState;
-use bloodraven_types::{Group, Outcome, PlannedFailover, SiteState};
+use bloodraven_stack::{Program, Stack, is_followed};
+use bloodraven_types::{Group, Outcome, PlannedFailover};
 
 use crate::support::{TestResult, end, end_of, writable_sites};
 
@@ -55,28 +54,13 @@ impl Written {
 /// The site that takes writes and the other candidate, once all others follow the one.
 pub(crate) async fn settled(stack: &Stack) -> TestResult<(String, &'static str)> {
     let source = stack.active_site().await?;
-    let follows = |site: &bloodraven_types::group::SiteStatus| {
-        site.state == SiteState::ReadOnly
-            && site.replicating
-            && site.source_convergence_state == Some(ConvergenceState::Converged)
-    };
     let holds = |group: &Group| {
-        let active = group
-            .status
-            .active_site
-            .as_ref()
-            .is_some_and(|site| site.as_str() == source);
-        let sites = &group.status.sites;
         // The status writer has said so too: that write is none of the next run's.
         let says = |kind, status| {
             let mut conditions = group.status.conditions.iter();
             conditions.any(|condition| condition.kind == kind && condition.status == status)
         };
-        active
-            && sites.len() == group.spec.sites.len()
-            && sites.iter().all(|site| site.name == source || follows(site))
-            && says("Ready", "True")
-            && says("Degraded", "False")
+        is_followed(group, &source) && says("Ready", "True") && says("Degraded", "False")
     };
     let what = format!("{source} being active and every other site following it");
     stack.wait_until(&what, SETTLE, holds).await?;

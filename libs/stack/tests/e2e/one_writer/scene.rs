@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use bloodraven_stack::lab::MysqlAccount;
 use bloodraven_stack::ledger_report::MonotonicTime;
 use bloodraven_stack::{Promise, RunningLedger, Situation, Stack, StackOptions};
 use bloodraven_types::{EmergencyFailover, RunId};
-use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use serde_json::json;
 use tokio::task::JoinHandle;
 
-pub(crate) use crate::support::{TestResult, as_root, eventually, mysqld};
+pub(crate) use crate::support::{TestResult, application, as_root, eventually, mysqld};
 
 /// The site that is primary at first.
 pub(crate) const FIRST: &str = "iad";
@@ -164,11 +162,6 @@ impl Scene {
     pub(crate) async fn writes_go_on(&self) -> TestResult {
         Ok(self.stack.wait_for_writes(&self.ledger, STEADY, PATIENCE).await?)
     }
-}
-
-/// A session of an application at a site, past the Service.
-pub(crate) async fn application(stack: &Stack, site: &str) -> TestResult<Conn> {
-    Ok(Conn::new(stack.lab().mysql_opts(site, MysqlAccount::App)?).await?)
 }
 
 /// A statement of an application that the site's server has begun to work on.

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use bloodraven_stack::{Asked, Held, Program, Replica, RunningLedger, Stack, StackOptions, Stop};
+use bloodraven_stack::{Asked, Held, Program, Replica, Stack, StackOptions, Stop};
 use bloodraven_types::{Outcome, Phase};
 use serde_json::json;
 
-use crate::support::{TestResult, writable_sites};
+use crate::support::{TestResult, judge, writable_sites};
 
 /// How long a run may take in which a leader is lost: its Lease, the repetition of its command, and a busy machine.
 const RUN: Duration = Duration::from_secs(60);
@@ -73,13 +73,6 @@ async fn succeeds(stack: &Stack, asked: &Asked, target: &str) -> TestResult {
         "{run:#?}"
     );
     assert_eq!(writable_sites(stack).await?, [target]);
-    Ok(())
-}
-
-async fn judge(stack: &Stack, ledger: RunningLedger) -> TestResult {
-    let report = stack.judge(ledger).await?;
-    println!("{report}");
-    assert!(report.is_clean(), "{:?}", report.reasons);
     Ok(())
 }
 

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use bloodraven_stack::lab::MysqlAccount;
 use bloodraven_stack::{Stack, StackOptions};
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, OptsBuilder};
 
-use crate::support::{RUN, TestResult, as_root, ask, end, event, eventually, executed, is_active, judge};
+use crate::support::{RUN, TestResult, application, as_root, ask, end, event, eventually, executed, is_active, judge};
 
 /// How long the events may stand still after a promotion.
 const HANDED_OVER: Duration = Duration::from_secs(20);
@@ -106,9 +104,4 @@ async fn rows(stack: &Stack, primary: &str, site: &str) -> TestResult<u64> {
         .await?;
     root.disconnect().await?;
     Ok(rows.unwrap_or_default())
-}
-
-async fn application(stack: &Stack, site: &str) -> TestResult<Conn> {
-    let opts = stack.lab().mysql_opts(site, MysqlAccount::App)?;
-    Ok(Conn::new(OptsBuilder::from_opts(opts)).await?)
 }
