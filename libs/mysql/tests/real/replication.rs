@@ -245,10 +245,24 @@ async fn half_a_transaction(name: &str, is_lonely: bool) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_relay_log_does_not_end_replication() {
     let lab = two_servers("replication-relay").await;
-    create_table(&lab).await;
     let delay = "STOP REPLICA SQL_THREAD; CHANGE REPLICATION SOURCE TO SOURCE_DELAY=1; START REPLICA SQL_THREAD";
     root(&lab, REPLICA).await.query_drop(delay).await.unwrap();
+    // An applier that starts makes the file SQL_LOAD-<uuid> and removes it. Killed in between, it never starts again: so it has to be at work.
+    create_table(&lab).await;
+    let (_, executed) = session(&lab, SOURCE).await.executed().await.unwrap();
+    assert!(
+        session(&lab, REPLICA)
+            .await
+            .wait_for_executed(&executed, LONG)
+            .await
+            .unwrap()
+    );
     lab.kill(&ProcessName::mysql(REPLICA)).await.unwrap();
+    application(&lab, SOURCE)
+        .await
+        .query_drop("INSERT INTO t (n) VALUES (1)")
+        .await
+        .unwrap();
     for file in std::fs::read_dir(&lab.site(REPLICA).unwrap().data_dir).unwrap() {
         let path = file.unwrap().path();
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
