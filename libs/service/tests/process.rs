@@ -27,6 +27,11 @@ fn child() {
         .chain(args.split_whitespace())
         .map(OsString::from)
         .collect();
+    // The tests read this process's log until it ends. One that would never end lets them fail, not hang.
+    std::thread::spawn(|| {
+        std::thread::sleep(std::time::Duration::from_secs(30));
+        std::process::exit(99);
+    });
     let service = Service::new("child", "1.2.3", "Does as the test says.").with_args(args);
     let code = service.run_to_code(async move |context: Context<CommonConfig>| {
         match mode.as_str() {
