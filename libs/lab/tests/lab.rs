@@ -112,6 +112,22 @@ async fn a_failed_start_shows_the_log_and_leaves_nothing() {
     assert!(processes_mentioning(&options.name).is_empty());
 }
 
+/// A NATS server waits for a login far longer than a client waits for the server, with one user for all and with a list of users.
+#[tokio::test]
+async fn nats_waits_for_a_slow_login() {
+    let users = "authorization { users = [ { user: one, password: $ONE_PASSWORD } ] }";
+    for nats_authorization in [None, Some(users.to_owned())] {
+        let options = LabOptions {
+            nats_authorization,
+            ..LabOptions::for_test("login").with_nats()
+        };
+        let lab = Lab::up(options).await.unwrap();
+        let address = lab.nats_nodes()[0].monitoring_address();
+        let (_, settings) = bloodraven_lab::http_get(address, "/varz").await.unwrap();
+        assert!(settings.contains(r#""auth_timeout": 60"#), "{settings}");
+    }
+}
+
 /// Another program finds a detached lab, sees its state, uses it and ends it; an undetached name cannot be taken twice.
 #[tokio::test]
 async fn attach_status_and_down_work_from_elsewhere() {

@@ -15,6 +15,9 @@ use crate::state::{Credentials, NatsNode};
 pub(crate) const SERVERS: u8 = 3;
 /// Each server's configuration, in its folder.
 const CONFIG_FILE: &str = "nats.conf";
+/// A client gives a server two seconds, and then quietly tries the next. By default a server gives a client the same two: where the
+/// machine stalls, both times are over at once, and the client logs the server's refusal as an error.
+const LOGIN_TIMEOUT: &str = "authorization { timeout: 60,";
 
 /// Plans all servers of the cluster and writes their configuration.
 pub(crate) fn plan(
@@ -117,13 +120,14 @@ fn accounts((credentials, authorization): (&Credentials, Option<&str>)) -> Strin
     let Some(authorization) = authorization else {
         let controllers = user(&credentials.nats);
         return format!(
-            "accounts {{\n  {system}\n  BLOODRAVEN {{ jetstream: enabled, users: [ {controllers} ] }}\n}}\n"
+            "accounts {{\n  {system}\n  BLOODRAVEN {{ jetstream: enabled, users: [ {controllers} ] }}\n}}\n{LOGIN_TIMEOUT} }}\n"
         );
     };
     let passwords = credentials.nats_users.iter();
     let passwords: String = passwords
         .map(|(variable, password)| password_line(variable, password))
         .collect();
+    let authorization = authorization.replacen("authorization {", LOGIN_TIMEOUT, 1);
     format!("accounts {{ {system} }}\n{passwords}{authorization}")
 }
 
