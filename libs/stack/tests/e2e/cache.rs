@@ -9,7 +9,7 @@ use bloodraven_types::record::{Sessions, TakeoverMethod};
 use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason, StepState};
 use serde_json::json;
 
-use crate::support::{TestResult, end};
+use crate::support::{TestResult, end, end_of, eventually};
 
 const RUN: Duration = Duration::from_secs(90);
 const SOON: Duration = Duration::from_secs(30);
@@ -20,9 +20,7 @@ async fn up(hint: &str, program: CacheProgram, policy: &str) -> TestResult<Stack
 }
 
 async fn move_to(stack: &Stack, target: &str) -> TestResult<PlannedFailover> {
-    let asked = stack.annotate(target).await?;
-    let group = stack.wait_for_end(&asked, RUN).await?;
-    Ok(asked.run(&group).ok_or("no run")?.clone())
+    end_of(stack, &stack.annotate(target).await?, RUN).await
 }
 
 fn role(group: &Group, site: &str) -> Option<CacheSiteRole> {
@@ -42,35 +40,34 @@ fn takeovers_asked(stack: &Stack, site: &str) -> TestResult<usize> {
 async fn service_leads_to(stack: &Stack, site: &str) -> TestResult {
     let mut nodes = stack.lab().valkey_nodes().iter();
     let address = nodes.find(|node| node.site == site).ok_or("no such cache")?.address();
-    let started = Instant::now();
-    while stack.cache_target() != Some(address) {
-        if started.elapsed() > SOON {
-            return Err(format!("the caches' Service leads to {:?}, not to {site}", stack.cache_target()).into());
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    Ok(())
+    let leads = async || Ok((stack.cache_target() == Some(address)).then_some(()));
+    eventually(&format!("the caches' Service leading to {site}"), SOON, leads).await
 }
 
 /// Waits until a hundred more sessions are acknowledged.
-async fn are_written(sessions: &SessionWriter) {
+async fn are_written(sessions: &SessionWriter) -> TestResult {
     let wanted = sessions.acknowledged() + 100;
-    let started = Instant::now();
-    while sessions.acknowledged() < wanted {
-        assert!(started.elapsed() < SOON, "no session is written");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let written = async || Ok((sessions.acknowledged() >= wanted).then_some(()));
+    eventually("a hundred sessions", SOON, written).await
+}
+
+/// With a real Valkey no session is lost, by a move or by a restart after one.
+#[tokio::test(flavor = "multi_thread")]
+async fn valkey_keeps_every_session() -> TestResult {
+    let stack = up("cache-valkey", CacheProgram::Valkey, "Fail").await?;
+    sessions_move_with_the_database(&stack).await?;
+    a_ring_of_caches_gets_a_master(&stack).await?;
+    stack.down().await?;
+    Ok(())
 }
 
 /// There and back with a real Valkey under load: no session is lost, the record says how, the outage hardly grows, and the old
 /// master follows. spec: PF-DFY-01, PF-DFY-08, X-VK-01. report: B67
-#[tokio::test(flavor = "multi_thread")]
-async fn sessions_move_with_the_database() -> TestResult {
-    let stack = up("cache-valkey", CacheProgram::Valkey, "Fail").await?;
+async fn sessions_move_with_the_database(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
     let sessions = stack.start_sessions()?;
     for (target, source) in [("pdx", "iad"), ("iad", "pdx")] {
-        let run = move_to(&stack, target).await?;
+        let run = move_to(stack, target).await?;
         assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
         let cache = run.dragonfly.as_ref().ok_or("no cache in the run")?;
         let takeover = cache.takeover.as_ref().ok_or("no takeover in the run")?;
@@ -89,7 +86,7 @@ async fn sessions_move_with_the_database() -> TestResult {
             .ok_or("no cache phases")?;
         println!("the cache added {added:?} to the outage of the run to {target}");
         assert!(added <= Duration::from_millis(1500), "{added:?}");
-        service_leads_to(&stack, target).await?;
+        service_leads_to(stack, target).await?;
         let group = stack
             .wait_until("the caches being sound", SOON, |group| {
                 let status = group.status.dragonfly.as_deref();
@@ -100,16 +97,15 @@ async fn sessions_move_with_the_database() -> TestResult {
             })
             .await?;
         assert_eq!(role(&group, source), Some(CacheSiteRole::Replica));
-        are_written(&sessions).await;
+        are_written(&sessions).await?;
     }
-    let report = sessions.stop(&stack, "iad").await?;
+    let report = sessions.stop(stack, "iad").await?;
     println!("{report:?}");
     assert_eq!(report.lost(), 0, "{report:?}");
     // Clients of the demoted cache were cut and found the new one (report B67).
     assert!(report.client_errors < Duration::from_secs(5), "{report:?}");
     let report = stack.judge(ledger).await?;
     assert!(report.is_clean(), "{:?}", report.reasons);
-    stack.down().await?;
     Ok(())
 }
 
@@ -119,7 +115,7 @@ async fn sessions_move_with_the_database() -> TestResult {
 async fn a_dragonfly_takes_over_and_its_old_site_is_attached_again() -> TestResult {
     let stack = up("cache-df", CacheProgram::StandIn, "Fail").await?;
     let sessions = stack.start_sessions()?;
-    are_written(&sessions).await;
+    are_written(&sessions).await?;
     let run = move_to(&stack, "pdx").await?;
     assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     let takeover = run.dragonfly.as_ref().and_then(|cache| cache.takeover.as_ref());
@@ -251,11 +247,8 @@ async fn a_dead_cache_is_replaced_and_a_frozen_one_is_not() -> TestResult {
         stack.ask_cache::<()>("iad", &["SET", &key, "1"]).await?;
     }
     // The cache replicates asynchronously: what it has not sent when it freezes is lost with it.
-    let written = Instant::now();
-    while stack.ask_cache::<u64>("pdx", &["DBSIZE"]).await? < 20 {
-        assert!(written.elapsed() < SOON, "the replica has not got every session");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    let all = async || Ok((stack.ask_cache::<u64>("pdx", &["DBSIZE"]).await? >= 20).then_some(()));
+    eventually("every session at the replica", SOON, all).await?;
     stack.lab().pause(&old).await?;
     stack
         .wait_until("a word about the frozen cache", SOON, |group| {
@@ -284,14 +277,14 @@ async fn a_dead_cache_is_replaced_and_a_frozen_one_is_not() -> TestResult {
 /// The role has moved, and the new master is started again with the configuration that it first had, as a container is: it follows the old
 /// master, which follows it. Within seconds one of them leads, with every session.
 /// spec: X-CCH-01
-#[tokio::test(flavor = "multi_thread")]
-async fn a_ring_of_caches_gets_a_master() -> TestResult {
-    let stack = up("cache-ring", CacheProgram::Valkey, "Fail").await?;
+async fn a_ring_of_caches_gets_a_master(stack: &Stack) -> TestResult {
+    // Every writer uses the same keys: those of an earlier one would hide a loss.
+    stack.ask_cache::<()>("iad", &["FLUSHALL"]).await?;
     let sessions = stack.start_sessions()?;
-    are_written(&sessions).await;
-    let run = move_to(&stack, "pdx").await?;
+    are_written(&sessions).await?;
+    let run = move_to(stack, "pdx").await?;
     assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
-    are_written(&sessions).await;
+    are_written(&sessions).await?;
     let leads = |group: &Group| {
         let status = group.status.dragonfly.as_deref();
         let ready = status.filter(|status| status.phase == CachePhase::Ready);
@@ -303,15 +296,14 @@ async fn a_ring_of_caches_gets_a_master() -> TestResult {
     stack.lab().kill(&cache).await?;
     stack.lab().start(&cache).await?;
     let began = Instant::now();
-    are_written(&sessions).await;
+    are_written(&sessions).await?;
     println!("sessions were written again after {:?}", began.elapsed());
     let group = stack
         .wait_until("a cache that leads", SOON, |group| leads(group).is_some())
         .await?;
     let site = leads(&group).ok_or("no cache leads")?;
-    let report = sessions.stop(&stack, site.as_str()).await?;
+    let report = sessions.stop(stack, site.as_str()).await?;
     println!("{report:?}");
     assert_eq!(report.lost(), 0, "{report:?}");
-    stack.down().await?;
     Ok(())
 }

@@ -10,7 +10,8 @@ use bloodraven_types::{Group, Outcome, Phase, WaitReason};
 use kube::Api;
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
 
-type TestResult<T = ()> = Result<T, Box<dyn std::error::Error>>;
+use crate::sizes;
+use crate::support::{TestResult, event, eventually};
 
 const HOLD: [&str; 6] = ["--operation", "deploy", "--instance", "web", "--owner", "ci"];
 
@@ -40,22 +41,8 @@ async fn deployer(stack: &Stack, verb: &str, more: &[&str]) -> TestResult<(Optio
 
 /// What kubectl says of the Lease: nothing when it is not there.
 async fn lease(stack: &Stack) -> TestResult<String> {
-    kubectl(
-        stack,
-        &[
-            "get",
-            "lease",
-            "hold.deploy.web.orders",
-            "--ignore-not-found",
-            "-o",
-            "name",
-        ],
-    )
-    .await
-}
-
-async fn kubectl(stack: &Stack, arguments: &[&str]) -> TestResult<String> {
-    let output = stack.kubectl(arguments).await?;
+    let query = "get lease hold.deploy.web.orders --ignore-not-found -o name";
+    let output = stack.kubectl(query.split(' ')).await?;
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
@@ -85,14 +72,8 @@ async fn hold_when_stable(stack: &Stack, ttl: &str) -> TestResult {
 }
 
 async fn lease_is_gone(stack: &Stack, within: Duration) -> TestResult {
-    let end = Instant::now() + within;
-    while !lease(stack).await?.is_empty() {
-        if Instant::now() > end {
-            return Err(format!("the hold stands after {within:?}").into());
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    Ok(())
+    let gone = async || Ok(lease(stack).await?.is_empty().then_some(()));
+    eventually("the end of the hold", within, gone).await
 }
 
 fn deferred_by_hold(asked: &Asked, group: &Group) -> bool {
@@ -192,15 +173,23 @@ async fn claims_and_holds_keep_each_other_out() -> TestResult {
     Ok(())
 }
 
+/// Requests are carried out after holds and claims, and beside the largest inputs.
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_outlast_holds_and_floods() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("deployment")).await?;
+    a_deferred_run_starts_when_the_way_is_free(&stack).await?;
+    stack.settled().await?;
+    sizes::large_inputs_stay_within_the_memory_limit(&stack).await?;
+    stack.down().await?;
+    Ok(())
+}
+
 /// A planned failover is deferred by a hold and starts by itself when the hold is lifted, when it was not renewed, and when
 /// another claimant has released; a topology change revokes a hold and says so.
 /// spec: PF-ADM-07, PF-ADM-09, PF-CLM-01, PF-TOP-07, PF-OBS-07
-#[tokio::test(flavor = "multi_thread")]
-async fn a_deferred_run_starts_when_the_way_is_free() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("deployment")).await?;
-
+async fn a_deferred_run_starts_when_the_way_is_free(stack: &Stack) -> TestResult {
     // Lifted.
-    hold_when_stable(&stack, "2m").await?;
+    hold_when_stable(stack, "2m").await?;
     let asked = stack.annotate("pdx").await?;
     let limit = Duration::from_secs(20);
     let group = stack
@@ -213,34 +202,34 @@ async fn a_deferred_run_starts_when_the_way_is_free() -> TestResult {
         run.message
     );
     assert!(run.admission.retry_time.is_some());
-    let (code, said) = deployer(&stack, "hold", &["--ttl", "2m"]).await?;
+    let (code, said) = deployer(stack, "hold", &["--ttl", "2m"]).await?;
     assert_eq!(
         code,
         Some(0),
         "a deferred run owns nothing and a hold is renewed beside it: {said}"
     );
     let lifted = Instant::now();
-    let (code, said) = deployer(&stack, "unhold", &[]).await?;
+    let (code, said) = deployer(stack, "unhold", &[]).await?;
     assert_eq!(code, Some(0), "{said}");
-    let group = succeeds(&stack, &asked).await?;
+    let group = succeeds(stack, &asked).await?;
     println!("succeeded {:?} after the hold was lifted", lifted.elapsed());
     assert!(lifted.elapsed() < Duration::from_secs(20), "{:?}", lifted.elapsed());
     assert_eq!(group.status.topology_generation, 1);
 
     // Not renewed.
-    hold_when_stable(&stack, "5s").await?;
+    hold_when_stable(stack, "5s").await?;
     let held = Instant::now();
     let asked = stack.annotate("iad").await?;
     stack
         .wait_until("the deferral", limit, |group| deferred_by_hold(&asked, group))
         .await?;
-    lease_is_gone(&stack, Duration::from_secs(15)).await?;
+    lease_is_gone(stack, Duration::from_secs(15)).await?;
     println!("expired {:?} after it was taken for 5s", held.elapsed());
-    succeeds(&stack, &asked).await?;
+    succeeds(stack, &asked).await?;
 
     // Another claimant.
     let (code, said) = claimant(
-        &stack,
+        stack,
         &[
             "claim", "orders", "--kind", "update", "--owner", "upgrader", "--ttl", "3s",
         ],
@@ -257,22 +246,14 @@ async fn a_deferred_run_starts_when_the_way_is_free() -> TestResult {
     let kind = stack.record().await?.status.claim.and_then(|claim| claim.kind);
     assert_eq!(kind, Some(ClaimKind::Update));
     // It is not renewed, so it lapses.
-    succeeds(&stack, &asked).await?;
+    succeeds(stack, &asked).await?;
 
     // Revoked.
-    hold_when_stable(&stack, "2m").await?;
-    patch_status(&stack, serde_json::json!({ "topologyGeneration": 9 })).await?;
-    lease_is_gone(&stack, Duration::from_secs(15)).await?;
-    let (code, said) = deployer(&stack, "unhold", &[]).await?;
+    hold_when_stable(stack, "2m").await?;
+    patch_status(stack, serde_json::json!({ "topologyGeneration": 9 })).await?;
+    lease_is_gone(stack, Duration::from_secs(15)).await?;
+    let (code, said) = deployer(stack, "unhold", &[]).await?;
     assert_eq!(code, Some(1), "{said}");
-    let end = Instant::now() + Duration::from_secs(15);
-    while !kubectl(&stack, &["get", "events", "-o", "jsonpath={.items[*].reason}"])
-        .await?
-        .contains("DeploymentLeaseRevoked")
-    {
-        assert!(Instant::now() < end, "no Event DeploymentLeaseRevoked");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    stack.down().await?;
+    event(stack, "DeploymentLeaseRevoked", "").await?;
     Ok(())
 }

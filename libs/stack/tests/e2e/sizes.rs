@@ -1,7 +1,7 @@
 //! The largest objects that an API server takes, and floods on the bus: the programs stay within the chart's memory, and at work.
 
 use bloodraven_messages::latest::{Message, encode};
-use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_stack::{Program, Stack};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::fact::Requested;
 use bloodraven_types::{Epoch, Fact, GroupKey, Outcome, Revision, RunId, RunRef};
@@ -14,22 +14,20 @@ const KIB: usize = 1024;
 const MEMORY: usize = 256 * KIB;
 
 /// An annotation of 255 KiB is refused in few words. The role moves after floods of small and of large facts, and with a status of over 1 MiB.
-/// No program ever needs more memory than the chart allows it.
-#[tokio::test(flavor = "multi_thread")]
-async fn large_inputs_stay_within_the_memory_limit() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("sizes")).await?;
+/// No program ever needs more memory than the chart allows it. `pdx` is the primary at first.
+pub(crate) async fn large_inputs_stay_within_the_memory_limit(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
 
     let annotations = json!({ PLANNED_FAILOVER: "x".repeat(255 * KIB) });
-    patch(&stack, &[], &json!({ "metadata": { "annotations": annotations } })).await?;
-    request_is_removed(&stack).await?;
-    let refusal = event(&stack, "PlannedFailoverRejected", "512").await?;
+    patch(stack, &[], &json!({ "metadata": { "annotations": annotations } })).await?;
+    request_is_removed(stack).await?;
+    let refusal = event(stack, "PlannedFailoverRejected", "512").await?;
     assert!(format!("{refusal:?}").len() < 4 * KIB, "{refusal:?}");
 
     for (count, size) in [(10_000, 3), (500, 900 * KIB)] {
-        flood(&stack, count, size).await?;
+        flood(stack, count, size).await?;
     }
-    moves_to(&stack, "pdx").await?;
+    moves_to(stack, "iad").await?;
 
     let mut conditions = serde_json::to_value(stack.record().await?.status.conditions)?;
     conditions
@@ -42,15 +40,14 @@ async fn large_inputs_stay_within_the_memory_limit() -> TestResult {
             })
         }));
     patch(
-        &stack,
+        stack,
         &["--subresource=status"],
         &json!({ "status": { "conditions": conditions } }),
     )
     .await?;
-    moves_to(&stack, "iad").await?;
+    moves_to(stack, "pdx").await?;
 
-    judge(&stack, ledger).await?;
-    stack.down().await?;
+    judge(stack, ledger).await?;
     Ok(())
 }
 

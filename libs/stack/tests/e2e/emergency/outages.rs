@@ -2,12 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use bloodraven_stack::StackOptions;
 use bloodraven_stack::lab::ProcessName;
-use bloodraven_stack::{Program, StackOptions};
 
 use crate::emergency::scene::{
     COPY, FIRST, SECOND, Scene, TestResult, is_writable, lost_no_more_than_diverged, one_writer, outage_within, tell,
 };
+use crate::emergency::sidecars;
+use crate::support::{events, eventually};
 
 /// How long it is away.
 const AWAY: Duration = Duration::from_secs(60);
@@ -17,7 +19,7 @@ const BUS: [u8; 3] = [1, 2, 3];
 const UNNOTICED: Duration = Duration::from_secs(3);
 
 /// The API server is stopped for a minute: writes go on under the failsafe of the other candidate's sidecar, no site is promoted, and when it is back
-/// all is as before.
+/// all is as before. The same stack then loses its primary's sidecar.
 /// spec: X-LEASE-02, SB-01. report: B43, B45
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_go_on_without_the_api_server() -> TestResult {
@@ -32,7 +34,7 @@ async fn writes_go_on_without_the_api_server() -> TestResult {
     let (stack, report) = scene.judged(FIRST, &[SECOND, COPY]).await?;
     assert!(report.is_clean(), "{:?}", report.reasons);
     outage_within(&report, UNNOTICED);
-    stack.down().await?;
+    sidecars::a_killed_sidecar_loses_no_write(stack).await?.down().await?;
     Ok(())
 }
 
@@ -79,26 +81,9 @@ async fn an_emergency_without_the_bus_says_what_it_waits_for() -> TestResult {
 
 /// The group says that the loss is told and not recorded.
 async fn waits_for_the_bus(scene: &Scene) -> TestResult {
-    let began = Instant::now();
-    loop {
-        let query = [
-            "get",
-            "events",
-            "-o",
-            "jsonpath={range .items[*]}{.reason}{\": \"}{.message}{\"\\n\"}{end}",
-        ];
-        let events = String::from_utf8(scene.stack.kubectl(query).await?.stdout)?;
-        if events
-            .lines()
-            .any(|line| line.starts_with("EmergencyFailoverWaiting") && line.contains("bus"))
-        {
-            return Ok(());
-        }
-        assert!(
-            began.elapsed() < Duration::from_secs(20),
-            "{events}\n{:#?}",
-            scene.stack.logs(Program::TopologyManager).last()
-        );
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    eventually("the Event about the bus", Duration::from_secs(20), async || {
+        let waits = events(&scene.stack, "EmergencyFailoverWaiting").await?;
+        Ok(waits.iter().any(|event| event.message.contains("bus")).then_some(()))
+    })
+    .await
 }

@@ -34,7 +34,11 @@ pub(crate) struct Scene {
 impl Scene {
     /// Starts everything and waits until the traffic is steady.
     pub(crate) async fn set(options: StackOptions) -> TestResult<Self> {
-        let stack = Stack::up(options).await?;
+        Self::on(Stack::up(options).await?).await
+    }
+
+    /// The same on a stack that has served another test, and whose primary is the first site.
+    pub(crate) async fn on(stack: Stack) -> TestResult<Self> {
         let ledger = stack.start_ledger_with(&stack.ledger_options()).await?;
         stack.settled().await?;
         stack.wait_for_writes(&ledger, STEADY, WRITES).await?;

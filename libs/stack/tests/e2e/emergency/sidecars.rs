@@ -16,12 +16,20 @@ const RECORDED: Duration = Duration::from_secs(20);
 /// How long the group may take to have its primary back: longer than a lease and the sidecar's own test of its path.
 const AGAIN: Duration = Duration::from_secs(60);
 
+/// A sidecar that is away, the primary's or the candidate's, makes no second writer.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_absent_sidecar_makes_no_second_writer() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("no-sidecar").with_defaults()).await?;
+    let stack = a_paused_sidecar_loses_no_write(stack).await?;
+    let stack = a_candidate_without_its_sidecar_is_waited_for(stack).await?;
+    Ok(stack.down().await?)
+}
+
 /// The only other candidate has no sidecar when the primary dies: it could still have promised to stay back, so it is not promoted; the
 /// record says what is waited for, and as soon as its sidecar is there it is promoted.
 /// spec: PF-TOP-01, X-LEASE-02, X-LEASE-03
-#[tokio::test(flavor = "multi_thread")]
-async fn a_candidate_without_its_sidecar_is_waited_for() -> TestResult {
-    let mut scene = Scene::set(StackOptions::for_test("no-sidecar").with_defaults()).await?;
+async fn a_candidate_without_its_sidecar_is_waited_for(stack: Stack) -> TestResult<Stack> {
+    let mut scene = Scene::on(stack).await?;
     scene.stack.kill_sidecar(SECOND).await?;
     scene.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
     let waits = |group: &Group| {
@@ -42,16 +50,14 @@ async fn a_candidate_without_its_sidecar_is_waited_for() -> TestResult {
     one_writer(&report);
     stack.lab().start(&ProcessName::mysql(FIRST)).await?;
     lost_no_more_than_diverged(&stack, &report, FIRST, SECOND).await?;
-    stack.down().await?;
-    Ok(())
+    Ok(stack)
 }
 
 /// The primary's sidecar is killed while all controllers are at work: mysqld fences itself, and is made writable again once
 /// the sidecar is back. No acknowledged write is lost, and at no moment do two servers take writes.
 /// spec: X-LEASE-03, SB-01. report: B70
-#[tokio::test(flavor = "multi_thread")]
-async fn a_killed_sidecar_loses_no_write() -> TestResult {
-    let scene = Scene::set(StackOptions::for_test("sidecar-dead").with_defaults()).await?;
+pub(super) async fn a_killed_sidecar_loses_no_write(stack: Stack) -> TestResult<Stack> {
+    let scene = Scene::on(stack).await?;
     scene.stack.kill_sidecar(FIRST).await?;
     no_site_writes(&scene.stack).await?;
     scene.stack.start_sidecar(FIRST)?;
@@ -62,9 +68,8 @@ async fn a_killed_sidecar_loses_no_write() -> TestResult {
 /// The primary's sidecar is paused, and goes on after mysqld has fenced itself: it gives its lease back and opens nothing;
 /// the topology manager makes the primary writable again. No acknowledged write is lost, and at no moment do two servers take writes.
 /// spec: X-LEASE-03, SB-01. report: B42
-#[tokio::test(flavor = "multi_thread")]
-async fn a_paused_sidecar_loses_no_write() -> TestResult {
-    let scene = Scene::set(StackOptions::for_test("sidecar-paused").with_defaults()).await?;
+async fn a_paused_sidecar_loses_no_write(stack: Stack) -> TestResult<Stack> {
+    let scene = Scene::on(stack).await?;
     scene.stack.pause_sidecar(FIRST)?;
     no_site_writes(&scene.stack).await?;
     scene.stack.resume_sidecar(FIRST)?;
@@ -88,9 +93,8 @@ async fn writes_again(scene: &Scene) -> TestResult {
 }
 
 /// Every acknowledged write is where it was promised, on every server.
-async fn clean(scene: Scene) -> TestResult {
+async fn clean(scene: Scene) -> TestResult<Stack> {
     let (stack, report) = scene.judged(FIRST, &[SECOND, COPY]).await?;
     assert!(report.is_clean(), "{:?}", report.reasons);
-    stack.down().await?;
-    Ok(())
+    Ok(stack)
 }

@@ -10,22 +10,32 @@ use crate::ends::rolled_back::{WRITABLE_AGAIN, held};
 use crate::support::{
     TestResult, as_root, catch_up, end, goes_on, is_active, judge, let_go, mysqld, patch_spec, writable_sites,
 };
+use crate::topology::writers;
+
+/// A run that is held in its wait survives what happens to the other sites meanwhile, by a rollback or by a fence.
+#[tokio::test(flavor = "multi_thread")]
+async fn faults_beside_a_waiting_run() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("capped").with_gates()).await?;
+    writes_are_back_soon_after_a_failure(&stack).await?;
+    stack.settled().await?;
+    writers::a_writable_disaster_recovery_site_is_fenced(&stack).await?;
+    stack.down().await?;
+    Ok(())
+}
 
 /// With default settings: a peer that hangs when the gate asks it, a target that may not be promoted any more, and a
 /// source that was opened by hand. Each time the promotion is refused at its gate or before it, and within 15 s of the
 /// refusal's cause the source takes writes. (Lag, loss and divergence of the target are measured where those ends are tested.)
 /// spec: PF-PRO-04, PF-PRO-05, PF-RBK-01, PF-RBK-03. report: B27
-#[tokio::test(flavor = "multi_thread")]
-async fn writes_are_back_soon_after_a_failure() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("capped").with_gates()).await?;
+async fn writes_are_back_soon_after_a_failure(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
-    let (run, again) = held(&stack, "pdx", async |stack| {
+    let (run, again) = held(stack, "pdx", async |stack| {
         stack.lab().pause(&mysqld("ord")).await?;
         let_go(stack, "pdx", "iad").await
     })
     .await?;
     stack.lab().resume(&mysqld("ord")).await?;
-    capped(&stack, &run, again, Reason::PeerUnreadable).await?;
+    capped(stack, &run, again, Reason::PeerUnreadable).await?;
     goes_on(&ledger).await?;
 
     let roles = [
@@ -38,16 +48,16 @@ async fn writes_are_back_soon_after_a_failure() -> TestResult {
         ("pdx", "DisasterRecovery"),
         ("ord", "PrimaryCandidate"),
     ];
-    let (run, again) = held(&stack, "pdx", async |stack| {
+    let (run, again) = held(stack, "pdx", async |stack| {
         set_roles(stack, &demoted).await?;
         let_go(stack, "pdx", "iad").await
     })
     .await?;
-    set_roles(&stack, &roles).await?;
-    capped(&stack, &run, again, Reason::TargetNotPromotable).await?;
+    set_roles(stack, &roles).await?;
+    capped(stack, &run, again, Reason::TargetNotPromotable).await?;
     goes_on(&ledger).await?;
 
-    let (run, again) = held(&stack, "pdx", async |stack| {
+    let (run, again) = held(stack, "pdx", async |stack| {
         as_root(
             stack,
             "iad",
@@ -57,10 +67,9 @@ async fn writes_are_back_soon_after_a_failure() -> TestResult {
         let_go(stack, "pdx", "iad").await
     })
     .await?;
-    capped(&stack, &run, again, Reason::SourceUnfenced).await?;
+    capped(stack, &run, again, Reason::SourceUnfenced).await?;
     goes_on(&ledger).await?;
-    judge(&stack, ledger).await?;
-    stack.down().await?;
+    judge(stack, ledger).await?;
     Ok(())
 }
 

@@ -223,13 +223,19 @@ async fn the_failsafe_needs_every_candidate() {
     stack.down().await.unwrap();
 }
 
+/// A planned run takes the lease along, and waits for a target that could not hold it.
+#[tokio::test(flavor = "multi_thread")]
+async fn planned_runs_move_the_lease() {
+    let options = StackOptions::for_test("lease-planned").with_sidecars();
+    let stack = Stack::up(options).await.unwrap();
+    the_lease_goes_with_the_role(&stack).await;
+    a_target_without_its_sidecar_is_not_ready(&stack).await;
+    stack.down().await.unwrap();
+}
+
 /// X-LEASE-01, X-LEASE-03, SB-01: planned runs there and back with sidecars everywhere: the lease goes with the role, nothing is lost, no
 /// moment has two writers, and no guard or sidecar fences the new primary.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_lease_goes_with_the_role() {
-    let stack = Stack::up(StackOptions::for_test("lease-planned").with_sidecars())
-        .await
-        .unwrap();
+async fn the_lease_goes_with_the_role(stack: &Stack) {
     let ledger = stack.start_ledger().await.unwrap();
     for target in ["pdx", "iad"] {
         let asked = stack.annotate(target).await.unwrap();
@@ -239,7 +245,7 @@ async fn the_lease_goes_with_the_role() {
         assert_eq!(outcome, Some(Outcome::Succeeded), "{run:#?}");
         let began = Instant::now();
         loop {
-            let (holder, state) = lease(&stack).await;
+            let (holder, state) = lease(stack).await;
             if state == "Held" && holder.is_some_and(|holder| holder.starts_with(&format!("{target}/"))) {
                 break;
             }
@@ -247,20 +253,15 @@ async fn the_lease_goes_with_the_role() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         // Long enough for any deadline that was not renewed, and for the guard.
-        stays(&stack, target, (false, false), LEASE + Duration::from_secs(2)).await;
+        stays(stack, target, (false, false), LEASE + Duration::from_secs(2)).await;
     }
     let report = stack.judge(ledger).await.unwrap();
     println!("{report}");
     assert!(report.is_clean(), "{:?}", report.reasons);
-    stack.down().await.unwrap();
 }
 
 /// X-LEASE-03: a target whose sidecar is dead is not promoted: the request waits and says so, and goes on once it is back.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_target_without_its_sidecar_is_not_ready() {
-    let stack = Stack::up(StackOptions::for_test("lease-not-ready").with_sidecars())
-        .await
-        .unwrap();
+async fn a_target_without_its_sidecar_is_not_ready(stack: &Stack) {
     stack.kill_sidecar("pdx").await.unwrap();
     let asked = stack.annotate("pdx").await.unwrap();
     let waiting = stack
@@ -282,5 +283,4 @@ async fn a_target_without_its_sidecar_is_not_ready() {
     let group = stack.wait_for_end(&asked, Duration::from_secs(60)).await.unwrap();
     let outcome = asked.run(&group).unwrap().result.as_ref().map(|result| result.outcome);
     assert_eq!(outcome, Some(Outcome::Succeeded));
-    stack.down().await.unwrap();
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use bloodraven_stack::Stack;
 use bloodraven_stack::lab::HttpFault;
-use bloodraven_stack::{Stack, StackOptions};
 
 use crate::lies::scene::{WRITES, Written, played, settlements};
 use crate::support::{TestResult, judge};
@@ -34,25 +34,22 @@ const SILENCES: [(Written, HttpFault); 4] = [
 /// nothing had been, nothing is done twice, and each time the writer of the record proves first what became of the write.
 /// A write that commits late finds that it can not.
 /// spec: PF-DUR-02, PF-CLM-06, PF-PUB-01
-#[tokio::test(flavor = "multi_thread")]
-async fn a_write_of_unknown_fate_changes_no_outcome() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("ambiguous").with_api_faults()).await?;
+pub(super) async fn a_write_of_unknown_fate_changes_no_outcome(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
     let cuts = WRITES.iter().flat_map(|write| CUTS.map(|fault| (*write, fault, QUICK)));
     let silences = SILENCES.map(|(write, fault)| (write, fault, SLOW));
     for (write, fault, limit) in cuts.chain(silences) {
-        let before = settlements(&stack);
-        let done = played(&stack, write.rule(fault).times(1), limit).await;
+        let before = settlements(stack);
+        let done = played(stack, write.rule(fault).times(1), limit).await;
         let (rule, took) = done.map_err(|error| format!("{write:?} with {fault:?}: {error}"))?;
         println!("{write:?} {fault:?}: ended after {took:?}");
         assert_eq!(rule.hits(), 1, "{write:?} with {fault:?} was not met");
         let late = matches!(fault, HttpFault::LateReply(_));
         assert!(
-            late || settlements(&stack) > before,
+            late || settlements(stack) > before,
             "{write:?} with {fault:?} was not settled"
         );
     }
-    judge(&stack, ledger).await?;
-    stack.down().await?;
+    judge(stack, ledger).await?;
     Ok(())
 }

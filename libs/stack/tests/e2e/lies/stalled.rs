@@ -8,6 +8,7 @@ use bloodraven_types::annotation::{STALL_SINCE, TERMINAL};
 use bloodraven_types::marker::TerminalMarker;
 use bloodraven_types::{Group, Outcome, PlannedFailover, Reason, Warning};
 
+use crate::lies::ambiguous;
 use crate::lies::scene::{Written, moved, settled};
 use crate::support::{
     TestResult, ask, ask_before_fence, catch_up, event, eventually, goes_on, is_active, judge, writable_sites,
@@ -57,27 +58,35 @@ async fn a_run_that_cannot_be_recorded_ends_by_its_marker() -> TestResult {
     Ok(())
 }
 
+/// A run succeeds whether the writes of its record are lost or, once its target is promoted, refused.
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_and_refused_writes_change_no_outcome() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("lost-writes").with_api_faults()).await?;
+    ambiguous::a_write_of_unknown_fate_changes_no_outcome(&stack).await?;
+    a_released_run_that_cannot_be_recorded_ends_soon(&stack).await?;
+    stack.down_where(is_the_stall).await?;
+    Ok(())
+}
+
 /// After the promotion is confirmed and the claim released every status write is refused as invalid: ten seconds later the
 /// run has ended by a marker, Succeeded. Once the record can be written it says so too, and the failover is on the status.
 /// spec: PF-DUR-04, PF-DUR-05, PF-DUR-07
-#[tokio::test(flavor = "multi_thread")]
-async fn a_released_run_that_cannot_be_recorded_ends_soon() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("released").with_api_faults()).await?;
+async fn a_released_run_that_cannot_be_recorded_ends_soon(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
-    settled(&stack).await?;
+    settled(stack).await?;
     let faults = stack.api_faults()?;
     let answer = HttpFault::Answer(422);
     let rules = ["Publishing", "Succeeded"].map(|phase| faults.rule(Written::Phase(phase).rule(answer)));
     let asked = stack.annotate("pdx").await?;
-    let marker = marked(&stack, &asked, RELEASED).await?;
+    let marker = marked(stack, &asked, RELEASED).await?;
     assert_eq!(
         (marker.outcome, marker.reason),
         (Outcome::Succeeded, None),
         "{marker:?}"
     );
-    assert_eq!(writable_sites(&stack).await?, ["pdx"]);
+    assert_eq!(writable_sites(stack).await?, ["pdx"]);
     drop(rules);
-    let run = recorded(&stack, &asked, &marker).await?;
+    let run = recorded(stack, &asked, &marker).await?;
     let last = stack
         .record()
         .await?
@@ -86,8 +95,7 @@ async fn a_released_run_that_cannot_be_recorded_ends_soon() -> TestResult {
         .ok_or("no failover on the status")?;
     assert_eq!(last.target, run.target_site, "{last:?}");
     goes_on(&ledger).await?;
-    judge(&stack, ledger).await?;
-    stack.down_where(is_the_stall).await?;
+    judge(stack, ledger).await?;
     Ok(())
 }
 

@@ -10,9 +10,9 @@ use tokio::task::JoinSet;
 
 use crate::one_writer::scene::{
     FIRST, PATIENCE, SECOND, Scene, TestResult, application, as_root, at_work, eventually, lossless_within,
-    make_big_table, play,
+    make_big_table, play_on,
 };
-use crate::support::{end, end_of};
+use crate::support::{ask, end, end_of};
 
 /// What a failover of a quiet primary costs on a busy machine.
 const QUIET: Duration = Duration::from_secs(2);
@@ -26,13 +26,23 @@ const ROWS: u64 = 100;
 /// How long each DELETE takes.
 const DELETE: Duration = Duration::from_secs(2);
 
+/// What a primary is busy with, and how it is set, costs no write in a planned failover.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_primary_loses_nothing() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("busy").with_sidecars()).await?;
+    let stack = an_alter_table_before_a_failover(stack).await?;
+    let stack = a_primary_that_is_never_idle(stack).await?;
+    let back = ask(&stack, FIRST).await?;
+    assert_eq!(end(&back), Some((Outcome::Succeeded, None)), "{back:#?}");
+    stack.settled().await?;
+    Ok(a_site_that_may_write_without_gtids(stack).await?.down().await?)
+}
+
 /// A failover is asked for while the primary alters a big table: it waits for the ALTER, and for the target to have altered it too, and
 /// writes stand still for no longer than in the failover back, when nothing else happens. spec: X-DDL-01
-#[tokio::test(flavor = "multi_thread")]
-async fn an_alter_table_before_a_failover() -> TestResult {
+async fn an_alter_table_before_a_failover(stack: Stack) -> TestResult<Stack> {
     let name = "planned: ALTER TABLE of 262,144 rows";
-    let options = StackOptions::for_test("alter").with_sidecars();
-    let stack = play(name, options, lossless_within(QUIET), async |scene| {
+    play_on(name, stack, lossless_within(QUIET), async |scene| {
         make_big_table(&scene.stack).await?;
         scene.stack.settled().await?;
         scene.begins();
@@ -42,18 +52,14 @@ async fn an_alter_table_before_a_failover() -> TestResult {
         moves(scene, FIRST, PATIENCE).await?;
         Ok(FIRST.to_owned())
     })
-    .await?;
-    stack.down().await?;
-    Ok(())
+    .await
 }
 
 /// Five workers delete rows, each for 2 s and one after the other, so that at any moment some statement is under way: a failover is not
 /// held up for as long as they go on. spec: X-BUSY-01
-#[tokio::test(flavor = "multi_thread")]
-async fn a_primary_that_is_never_idle() -> TestResult {
+async fn a_primary_that_is_never_idle(stack: Stack) -> TestResult<Stack> {
     let name = "planned: five workers with DELETEs of 2 s";
-    let options = StackOptions::for_test("busy").with_sidecars();
-    let stack = play(name, options, lossless_within(BUSY), async |scene| {
+    play_on(name, stack, lossless_within(BUSY), async |scene| {
         let workers = delete(&scene.stack).await?;
         scene.begins();
         moves(scene, SECOND, HELD).await?;
@@ -68,9 +74,7 @@ async fn a_primary_that_is_never_idle() -> TestResult {
             .await?;
         Ok(SECOND.to_owned())
     })
-    .await?;
-    stack.down().await?;
-    Ok(())
+    .await
 }
 
 /// Asks for a failover, waits until it has succeeded, and for some writes.
@@ -113,11 +117,9 @@ async fn delete(stack: &Stack) -> TestResult<JoinSet<()>> {
 
 /// A site with rows without GTIDs, or that may get some, cannot be compared: a failover is refused, with its name and the setting, before
 /// anything is fenced. spec: X-GTID-01
-#[tokio::test(flavor = "multi_thread")]
-async fn a_site_that_may_write_without_gtids() -> TestResult {
+async fn a_site_that_may_write_without_gtids(stack: Stack) -> TestResult<Stack> {
     let name = "planned: gtid_mode=ON_PERMISSIVE at a site";
-    let options = StackOptions::for_test("gtid-mode").with_sidecars();
-    let stack = play(name, options, lossless_within(QUIET), async |scene| {
+    play_on(name, stack, lossless_within(QUIET), async |scene| {
         as_root(&scene.stack, FIRST, &["SET GLOBAL gtid_mode = ON_PERMISSIVE"]).await?;
         scene.begins();
         let asked = scene.stack.annotate(SECOND).await?;
@@ -135,7 +137,5 @@ async fn a_site_that_may_write_without_gtids() -> TestResult {
         scene.writes_go_on().await?;
         Ok(FIRST.to_owned())
     })
-    .await?;
-    stack.down().await?;
-    Ok(())
+    .await
 }

@@ -43,12 +43,19 @@ const MOMENTS: [Moment; 8] = [
     moment(Program::DragonflyPromoter, false, FENCE, Stop::Before),
 ];
 
-async fn stack(hint: &str) -> TestResult<Stack> {
-    let options = StackOptions::for_test(hint)
+/// Runs succeed whether leaders are killed, frozen or restarted. Each of the three leaves `iad` the primary and every replica running.
+#[tokio::test(flavor = "multi_thread")]
+async fn runs_outlive_their_leaders() -> TestResult {
+    let options = StackOptions::for_test("leaders")
         .with_gates()
         .with_two_replicas()
         .with_spec("pollInterval", json!("500ms"));
-    Ok(Stack::up(options).await?)
+    let stack = Stack::up(options).await?;
+    a_killed_leader_is_replaced(&stack).await?;
+    a_woken_leader_stands_by(&stack).await?;
+    a_rolling_restart_disturbs_no_run(&stack).await?;
+    stack.down().await?;
+    Ok(())
 }
 
 /// Asks for a failover to the other candidate, and returns once the run is held.
@@ -80,9 +87,7 @@ async fn succeeds(stack: &Stack, asked: &Asked, target: &str) -> TestResult {
 /// replica. Then the leader of each program is killed during a run, in the write outage where it has a part in that, and is not
 /// started again before the end: the other one takes over, and the run succeeds. No write is lost.
 /// spec: X-ORD-01, PF-DUR-12
-#[tokio::test(flavor = "multi_thread")]
-async fn a_killed_leader_is_replaced() -> TestResult {
-    let stack = stack("replaced").await?;
+async fn a_killed_leader_is_replaced(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
     for program in Program::ALL {
         let leader = stack.leader(program).await?;
@@ -96,20 +101,20 @@ async fn a_killed_leader_is_replaced() -> TestResult {
     for target in ["pdx", "iad"] {
         stack.settled().await?;
         let asked = stack.annotate(target).await?;
-        succeeds(&stack, &asked, target).await?;
+        succeeds(stack, &asked, target).await?;
     }
     let mut lost = Vec::new();
     for moment in MOMENTS {
         let leader = stack.leader(moment.program).await?;
         let from = ledger.running.now();
-        let (asked, held, target) = reach(&stack, moment).await?;
+        let (asked, held, target) = reach(stack, moment).await?;
         let killed = Instant::now();
         stack.kill_replica(leader).await?;
         drop(held);
         let next = stack.leader(moment.program).await?;
         let noticed = killed.elapsed();
         assert_ne!(next, leader);
-        succeeds(&stack, &asked, &target).await?;
+        succeeds(stack, &asked, &target).await?;
         let ended = killed.elapsed();
         println!("{}: replaced after {noticed:?}, end after {ended:?}", moment.program);
         stack.start(moment.program).await?;
@@ -122,20 +127,17 @@ async fn a_killed_leader_is_replaced() -> TestResult {
         println!("{program:<32} replaced after {noticed:>8.1?}, end after {ended:>8.1?}, outage {outage:>6.0} ms");
     }
     assert!(report.is_clean(), "{:?}", report.reasons);
-    stack.down().await?;
     Ok(())
 }
 
 /// The leader is frozen in the middle of a run, a statement of it on its way, until the run has ended without it. Then the
 /// statement reaches the server, and the former leader wakes up: nothing changes, and it stands by. No write is lost.
 /// spec: X-AUTH-01, PF-DUR-12; report: B30, B42
-#[tokio::test(flavor = "multi_thread")]
-async fn a_woken_leader_stands_by() -> TestResult {
-    let stack = stack("woken").await?;
+async fn a_woken_leader_stands_by(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
     for moment in MOMENTS.into_iter().take(6) {
         let leader = stack.leader(moment.program).await?;
-        let (asked, held, target) = reach(&stack, moment).await?;
+        let (asked, held, target) = reach(stack, moment).await?;
         stack.pause_replica(leader)?;
         // Only its own statement may be kept back: the run would wait for another's.
         let own = matches!(
@@ -143,7 +145,7 @@ async fn a_woken_leader_stands_by() -> TestResult {
             Program::Fencer | Program::Promoter | Program::LagWatcher | Program::TopologyManager
         );
         let held = own.then_some(held);
-        succeeds(&stack, &asked, &target).await?;
+        succeeds(stack, &asked, &target).await?;
         drop(held);
         stack.resume_replica(leader)?;
         let woken = Instant::now();
@@ -151,20 +153,17 @@ async fn a_woken_leader_stands_by() -> TestResult {
         assert_ne!(next, leader, "the other one leads");
         println!("{}: stands by {:?} after it was woken", moment.program, woken.elapsed());
         stack.settled().await?;
-        assert_eq!(writable_sites(&stack).await?, [target.as_str()]);
+        assert_eq!(writable_sites(stack).await?, [target.as_str()]);
         assert_eq!(stack.leaders(moment.program).await, [next]);
     }
-    judge(&stack, ledger).await?;
-    stack.down().await?;
+    judge(stack, ledger).await?;
     Ok(())
 }
 
 /// Every replica of every program is stopped in good order and started again, one after the other, as a rolling update does it,
 /// while the application writes and two failovers are under way. Both succeed, and no write is lost.
 /// spec: PF-DUR-12; report: B46
-#[tokio::test(flavor = "multi_thread")]
-async fn a_rolling_restart_disturbs_no_run() -> TestResult {
-    let stack = stack("rolling").await?;
+async fn a_rolling_restart_disturbs_no_run(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
     for (number, target) in [(0, "pdx"), (1, "iad")] {
         stack.settled().await?;
@@ -180,9 +179,8 @@ async fn a_rolling_restart_disturbs_no_run() -> TestResult {
             );
             stack.start(program).await?;
         }
-        succeeds(&stack, &asked, target).await?;
+        succeeds(stack, &asked, target).await?;
     }
-    judge(&stack, ledger).await?;
-    stack.down().await?;
+    judge(stack, ledger).await?;
     Ok(())
 }

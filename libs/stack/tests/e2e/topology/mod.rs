@@ -8,4 +8,42 @@ mod readers;
 mod reassert;
 mod reclone;
 mod watchers;
-mod writers;
+pub(crate) mod writers;
+
+use bloodraven_stack::{Stack, StackOptions};
+
+use crate::support::TestResult;
+
+/// A lost follower is seen and brought back, and a second primary is fenced. The last of these leaves a site diverged.
+#[tokio::test(flavor = "multi_thread")]
+async fn followers_and_second_primaries_are_set_right() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("topology")).await?;
+    watchers::a_second_fault_is_seen_as_fast_as_the_first(&stack).await?;
+    stack.settled().await?;
+    reclone::a_follower_that_lacks_purged_transactions_says_so(&stack).await?;
+    stack.settled().await?;
+    writers::the_history_decides_a_split_brain(&stack).await?;
+    stack.down().await?;
+    Ok(())
+}
+
+/// The primary role goes with its events, and outlives a restart of mysqld.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_role_moves_with_its_events_and_outlives_a_restart() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("role").with_sidecars()).await?;
+    events::events_fire_at_the_primary_alone(&stack).await?;
+    reassert::writes_go_on_when_the_primary_is_soon_back(&stack).await?;
+    stack.down().await?;
+    Ok(())
+}
+
+/// Neither a DNS record nor a status that cannot be written makes a second writer or hides a loss. The second leaves two servers dead.
+#[tokio::test(flavor = "multi_thread")]
+async fn refused_outputs_harm_nothing() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("outputs").with_api_faults()).await?;
+    pools::a_name_that_leads_back_and_forth_writes_to_one_site(&stack).await?;
+    stack.settled().await?;
+    watchers::a_stuck_listener_does_not_slow_detection_down(&stack).await?;
+    stack.down().await?;
+    Ok(())
+}

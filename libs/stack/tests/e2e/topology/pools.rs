@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bloodraven_stack::lab::{HttpFault, HttpRule, MysqlAccount};
-use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_stack::{Program, Stack};
 use bloodraven_types::words::StepState;
 use bloodraven_types::{Outcome, Warning};
 use mysql_async::prelude::Queryable as _;
@@ -74,10 +74,8 @@ impl Pool {
 /// acknowledged its first write the old one acknowledges none, and says so at once instead of letting its caller hang. The DNS
 /// record cannot be changed meanwhile, which the run tells beside a promotion that is confirmed.
 /// report: B69. spec: PF-PUB-02
-#[tokio::test(flavor = "multi_thread")]
-async fn a_name_that_leads_back_and_forth_writes_to_one_site() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("flaps").with_api_faults()).await?;
-    table(&stack).await?;
+pub(super) async fn a_name_that_leads_back_and_forth_writes_to_one_site(stack: &Stack) -> TestResult {
+    table(stack).await?;
     let rule = HttpRule::new(HttpFault::Answer(403)).from(Program::Publisher.name());
     let refused = stack.api_faults()?.rule(rule.method("PATCH").path("dnsendpoints"));
     let sites = [
@@ -103,7 +101,7 @@ async fn a_name_that_leads_back_and_forth_writes_to_one_site() -> TestResult {
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let run = end_of(&stack, &asked, RUN).await?;
+    let run = end_of(stack, &asked, RUN).await?;
     let first_of_new = first_of_new.ok_or("the new primary took no write")?;
     late.retain(|asked_at| *asked_at > first_of_new);
     assert!(
@@ -120,10 +118,9 @@ async fn a_name_that_leads_back_and_forth_writes_to_one_site() -> TestResult {
     let warnings = run.result.as_ref().map(|result| result.warnings.clone());
     assert_eq!(warnings, Some(vec![Warning::DNSUpdateFailed]));
     refused.lift();
-    is_active(&stack, "pdx").await?;
-    let back = ask(&stack, "iad").await?;
+    is_active(stack, "pdx").await?;
+    let back = ask(stack, "iad").await?;
     assert_eq!(end(&back), Some((Outcome::Succeeded, None)), "{back:#?}");
-    stack.down().await?;
     Ok(())
 }
 

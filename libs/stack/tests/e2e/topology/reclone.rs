@@ -11,7 +11,8 @@ use bloodraven_types::{Group, Reclone};
 use mysql_async::prelude::Queryable;
 
 use crate::support::{
-    RUN, SOON, TestResult, as_root, ask, end, event, eventually, executed, is_active, judge, mysqld, writable_sites,
+    RUN, SOON, TestResult, as_root, ask, end, event, eventually, executed, is_active, judge, mysqld, plugin,
+    writable_sites,
 };
 
 /// How long a copy may take, with the end of a dead manager's claim.
@@ -162,17 +163,15 @@ async fn a_copy_outlives_the_topology_manager() -> TestResult {
 
 /// A follower is away while the primary purges what it lacks: it is told to need a reclone, and asks for nothing in vain; the other one
 /// follows on. A copy brings it back. report: B74
-#[tokio::test(flavor = "multi_thread")]
-async fn a_follower_that_lacks_purged_transactions_says_so() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("purged")).await?;
-    is_active(&stack, "iad").await?;
+pub(super) async fn a_follower_that_lacks_purged_transactions_says_so(stack: &Stack) -> TestResult {
+    is_active(stack, "iad").await?;
     stack.lab().stop(&mysqld("ord")).await?;
-    as_root(&stack, "iad", &["CREATE TABLE app.purged (id INT PRIMARY KEY)"]).await?;
-    let lacked = executed(&stack, "iad").await?;
+    as_root(stack, "iad", &["CREATE TABLE app.purged (id INT PRIMARY KEY)"]).await?;
+    let lacked = executed(stack, "iad").await?;
     // What a replica is being sent is not purged yet.
     eventually("purged binary logs", SOON, async || {
         let purge = ["FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY"];
-        as_root(&stack, "iad", &purge).await?;
+        as_root(stack, "iad", &purge).await?;
         let mut root = stack.lab().mysql("iad").await?;
         let purged: Option<bool> = root
             .exec_first("SELECT GTID_SUBSET(?, @@GLOBAL.gtid_purged)", (&lacked,))
@@ -185,23 +184,18 @@ async fn a_follower_that_lacks_purged_transactions_says_so() -> TestResult {
     let needs =
         |group: &Group| site(group, "ord").is_some_and(|site| site.recovery_state == Some(RecoveryState::NeedsReclone));
     stack.wait_until("NeedsReclone", RUN, needs).await?;
-    event(&stack, "RecloneNeeded", "has purged").await?;
+    event(stack, "RecloneNeeded", "has purged").await?;
     let group = stack.record().await?;
     let other = site(&group, "pdx").and_then(|site| site.source_convergence_state);
     assert_eq!(other, Some(ConvergenceState::Converged));
     for verb in ["status", "explain"] {
-        let mut command = stack.kubectl_command()?;
-        let output = command.arg("bloodraven").args([verb, "orders"]).output().await?;
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
+        let (_, said) = plugin(stack, &[verb, "orders"]).await?;
         assert!(said.contains("kubectl bloodraven reclone orders ord --cold"), "{said}");
     }
-    let mut command = stack.kubectl_command()?;
-    let arguments = ["bloodraven", "reclone", "orders", "ord", "--cold"];
-    let output = command.args(arguments).output().await?;
-    assert!(output.status.success(), "{output:?}");
-    let reclone = reclone_ended(&stack).await?;
+    let (code, said) = plugin(stack, &["reclone", "orders", "ord", "--cold"]).await?;
+    assert_eq!(code, Some(0), "{said}");
+    let reclone = reclone_ended(stack).await?;
     assert_eq!(reclone.phase, ReclonePhase::Succeeded, "{reclone:#?}");
-    stack.down().await?;
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bloodraven_stack::lab::{HttpFault, HttpRule};
-use bloodraven_stack::{LogLine, Program, Stack, StackOptions};
+use bloodraven_stack::{LogLine, Program, Stack};
 use bloodraven_types::{SiteState, Timestamp};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
@@ -19,9 +19,7 @@ const HANG: Duration = Duration::from_secs(12);
 /// The outputs of the topology manager are stuck: its writes of the status and its Events have no answer, and a scrape of its metrics is asked for
 /// and never read. A dead primary is seen as fast as ever, and so is a second dead server. Once the API server answers again, the status says so.
 /// report: B39. spec: PF-DUR-13
-#[tokio::test(flavor = "multi_thread")]
-async fn a_stuck_listener_does_not_slow_detection_down() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("stuck").with_api_faults()).await?;
+pub(super) async fn a_stuck_listener_does_not_slow_detection_down(stack: &Stack) -> TestResult {
     let lost = |method: &str| {
         let rule = HttpRule::new(HttpFault::DropRequest).from(Program::TopologyManager.name());
         rule.method(method)
@@ -32,12 +30,12 @@ async fn a_stuck_listener_does_not_slow_detection_down() -> TestResult {
         faults.rule(lost("PUT").path("/status")),
         faults.rule(lost("POST").path("/events")),
     ];
-    let scrapes = stuck_scrapes(&stack).await?;
+    let scrapes = stuck_scrapes(stack).await?;
     for site in ["iad", "pdx"] {
         let (killed, at) = (Instant::now(), now());
         stack.lab().kill(&mysqld(site)).await?;
         eventually("the loss being seen", Duration::from_secs(60), async || {
-            Ok(unreachable_since(&stack, site, at))
+            Ok(unreachable_since(stack, site, at))
         })
         .await?;
         let took = killed.elapsed();
@@ -47,17 +45,14 @@ async fn a_stuck_listener_does_not_slow_detection_down() -> TestResult {
     assert!(rules[0].hits() > 0, "nothing was lost, so nothing is proven");
     drop((rules, scrapes));
     for site in ["iad", "pdx"] {
-        is_in_state(&stack, site, SiteState::Unreachable).await?;
+        is_in_state(stack, site, SiteState::Unreachable).await?;
     }
-    stack.down().await?;
     Ok(())
 }
 
 /// The primary hangs: it takes connections and answers nothing, so that a look at it waits. Its followers, which are kept at it,
 /// are looked at as often as ever meanwhile: one that dies right then is seen as fast as if it were the only one. report: B38
-#[tokio::test(flavor = "multi_thread")]
-async fn a_second_fault_is_seen_as_fast_as_the_first() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("second-fault")).await?;
+pub(super) async fn a_second_fault_is_seen_as_fast_as_the_first(stack: &Stack) -> TestResult {
     let at = now();
     stack.lab().pause(&mysqld("iad")).await?;
     eventually("the first look that is not answered", HANG, async || {
@@ -69,15 +64,15 @@ async fn a_second_fault_is_seen_as_fast_as_the_first() -> TestResult {
     let (killed, at) = (Instant::now(), now());
     stack.lab().kill(&mysqld("ord")).await?;
     eventually("the loss being seen", Duration::from_secs(60), async || {
-        Ok(unreachable_since(&stack, "ord", at))
+        Ok(unreachable_since(stack, "ord", at))
     })
     .await?;
     let took = killed.elapsed();
     println!("ord: unreachable {took:?} after it was killed, beside a primary that hangs");
     assert!(took < DETECTED, "{took:?}");
     stack.lab().resume(&mysqld("iad")).await?;
-    is_in_state(&stack, "iad", SiteState::Writable).await?;
-    stack.down().await?;
+    is_in_state(stack, "iad", SiteState::Writable).await?;
+    stack.lab().start(&mysqld("ord")).await?;
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! Writers that must not be: a site of a role that is never promoted, and a second primary.
 
 use bloodraven_stack::lab::MysqlAccount;
-use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_stack::{Program, Stack};
 use bloodraven_types::Outcome;
 use bloodraven_types::words::{ConvergenceReason, ConvergenceState, DivergentTail, RecoveryState};
 use mysql_async::Conn;
@@ -18,31 +18,28 @@ const OPEN: [&str; 2] = ["SET GLOBAL super_read_only = OFF", "SET GLOBAL read_on
 /// A disaster recovery site that is opened by hand is fenced within moments, and the sessions there are ended; the
 /// primary is not disturbed. While a planned failover holds the claim it is fenced too, and the run succeeds.
 /// spec: PF-TOP-06, PF-CLM-02; report: B68
-#[tokio::test(flavor = "multi_thread")]
-async fn a_writable_disaster_recovery_site_is_fenced() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("foreign").with_gates()).await?;
+pub(crate) async fn a_writable_disaster_recovery_site_is_fenced(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
     let mut pooled = Conn::new(stack.lab().mysql_opts("ord", MysqlAccount::App)?).await?;
-    as_root(&stack, "ord", &OPEN).await?;
-    is_fenced(&stack, 1).await?;
+    as_root(stack, "ord", &OPEN).await?;
+    is_fenced(stack, 1).await?;
     eventually("the end of the session", SOON, async || {
         Ok(pooled.query_drop("SELECT 1").await.is_err().then_some(()))
     })
     .await?;
-    assert_eq!(writable_sites(&stack).await?, ["iad"]);
+    assert_eq!(writable_sites(stack).await?, ["iad"]);
     goes_on(&ledger).await?;
 
-    is_active(&stack, "iad").await?;
-    let asked = ask_held_back(&stack, "pdx").await?;
-    as_root(&stack, "ord", &OPEN).await?;
-    is_fenced(&stack, 2).await?;
-    let_go(&stack, "pdx", "iad").await?;
-    let run = end_of(&stack, &asked, RUN).await?;
+    is_active(stack, "iad").await?;
+    let asked = ask_held_back(stack, "pdx").await?;
+    as_root(stack, "ord", &OPEN).await?;
+    is_fenced(stack, 2).await?;
+    let_go(stack, "pdx", "iad").await?;
+    let run = end_of(stack, &asked, RUN).await?;
     assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     goes_on(&ledger).await?;
-    judge(&stack, ledger).await?;
-    fences(&stack, "never-promoted", "ord", 2).await?;
-    stack.down().await?;
+    judge(stack, ledger).await?;
+    fences(stack, "never-promoted", "ord", 2).await?;
     Ok(())
 }
 
@@ -61,17 +58,15 @@ async fn is_fenced(stack: &Stack, times: usize) -> TestResult {
 /// follows again, and no acknowledged write is lost. When it was written to meanwhile, it is fenced all the same and its own transaction is named
 /// exactly; nothing of it is thrown away.
 /// spec: PF-TOP-02, PF-TOP-03; report: B68
-#[tokio::test(flavor = "multi_thread")]
-async fn the_history_decides_a_split_brain() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("split-brain")).await?;
+pub(super) async fn the_history_decides_a_split_brain(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
-    let run = ask(&stack, "pdx").await?;
+    let run = ask(stack, "pdx").await?;
     assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
-    is_active(&stack, "pdx").await?;
+    is_active(stack, "pdx").await?;
 
-    opened_by_hand(&stack, &[]).await?;
-    event(&stack, "SplitBrainDetected", "\"pdx\" is kept").await?;
-    event(&stack, "SiteFenced", "site \"iad\" took writes beside \"pdx\"").await?;
+    opened_by_hand(stack, &[]).await?;
+    event(stack, "SplitBrainDetected", "\"pdx\" is kept").await?;
+    event(stack, "SiteFenced", "site \"iad\" took writes beside \"pdx\"").await?;
     let primary = stack
         .lab()
         .sites()
@@ -79,17 +74,17 @@ async fn the_history_decides_a_split_brain() -> TestResult {
         .find(|node| node.site == "pdx")
         .map(|node| node.port);
     eventually("the former primary following again", SOON, async || {
-        let follows = follows(&stack, "iad").await?;
+        let follows = follows(stack, "iad").await?;
         Ok(follows.filter(|follows| follows.running && Some(follows.port) == primary))
     })
     .await?;
-    event(&stack, "RecoveryComplete", "site \"iad\" follows primary \"pdx\" again").await?;
-    assert_eq!(writable_sites(&stack).await?, ["pdx"]);
-    is_active(&stack, "pdx").await?;
+    event(stack, "RecoveryComplete", "site \"iad\" follows primary \"pdx\" again").await?;
+    assert_eq!(writable_sites(stack).await?, ["pdx"]);
+    is_active(stack, "pdx").await?;
     goes_on(&ledger).await?;
-    judge(&stack, ledger).await?;
+    judge(stack, ledger).await?;
 
-    opened_by_hand(&stack, &["CREATE DATABASE slip"]).await?;
+    opened_by_hand(stack, &["CREATE DATABASE slip"]).await?;
     let diverged = stack
         .wait_until("the divergence", SOON, |group| {
             let known = group.status.sites.iter().find(|known| known.name == "iad");
@@ -107,16 +102,15 @@ async fn the_history_decides_a_split_brain() -> TestResult {
     let uuid = known.server_uuid.ok_or("no server")?.to_string();
     let divergent = known.divergent_gtid.clone().unwrap_or_default();
     assert!(divergent.starts_with(&uuid), "{divergent}");
-    assert_eq!(writable_sites(&stack).await?, ["pdx"]);
+    assert_eq!(writable_sites(stack).await?, ["pdx"]);
     assert_eq!(known.recovery_state, Some(RecoveryState::RecoveryBlocked));
     assert_eq!(known.divergent_tail, Some(DivergentTail::AcknowledgedPossible));
-    let told = event(&stack, "DataLossDetected", &divergent).await?;
+    let told = event(stack, "DataLossDetected", &divergent).await?;
     assert!(
         told.message.contains("1 transactions") && told.message.contains("acknowledged-possible"),
         "{told:?}"
     );
-    fences(&stack, "split-brain", "iad", 2).await?;
-    stack.down().await?;
+    fences(stack, "split-brain", "iad", 2).await?;
     Ok(())
 }
 
