@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_stack::{Program, Stack, StackOptions};
 use bloodraven_types::{Outcome, Phase};
 
-type TestResult = Result<(), Box<dyn std::error::Error>>;
+use crate::support::{TestResult, end_of, judge};
 
 /// A run there and back loses nothing, takes no write twice, has no moment with two writers, and re-points the followers. The fencer, the
 /// lag watcher and the promoter give no statement up: each would have to be killed while writes stand still.
@@ -16,8 +16,7 @@ async fn there_and_back_under_load() -> TestResult {
     let ledger = stack.start_ledger().await?;
     for (target, source) in [("pdx", "iad"), ("iad", "pdx")] {
         let asked = stack.annotate(target).await?;
-        let group = stack.wait_for_end(&asked, Duration::from_secs(60)).await?;
-        let run = asked.run(&group).ok_or("no run")?;
+        let run = end_of(&stack, &asked, Duration::from_secs(60)).await?;
         let result = run.result.as_ref().ok_or("no result")?;
         assert_eq!(
             (run.phase, result.outcome),
@@ -31,9 +30,7 @@ async fn there_and_back_under_load() -> TestResult {
             println!("{} {}", phase.at.to_precise_string(), phase.phase);
         }
     }
-    let report = stack.judge(ledger).await?;
-    println!("{report}");
-    assert!(report.is_clean(), "{:?}", report.reasons);
+    judge(&stack, ledger).await?;
     let movers = [Program::Fencer, Program::LagWatcher, Program::Promoter];
     let lines = movers.into_iter().flat_map(|program| stack.logs(program));
     let given_up: Vec<_> = lines.filter(|line| line.message.contains("given up")).collect();

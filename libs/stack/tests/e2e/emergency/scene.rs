@@ -9,6 +9,7 @@ use bloodraven_types::words::ConvergenceState;
 use bloodraven_types::{EmergencyFailover, RunId};
 use mysql_async::prelude::Queryable as _;
 
+use crate::support;
 pub(crate) use crate::support::TestResult;
 
 /// The site that is primary at first.
@@ -37,16 +38,13 @@ impl Scene {
         Self::on(Stack::up(options).await?).await
     }
 
-    /// The same on a stack that has served another test, and whose primary is the first site.
+    /// The same on a stack that is up, and whose primary is the first site.
     pub(crate) async fn on(stack: Stack) -> TestResult<Self> {
         let ledger = stack.start_ledger_with(&stack.ledger_options()).await?;
         stack.settled().await?;
         stack.wait_for_writes(&ledger, STEADY, WRITES).await?;
-        Ok(Self {
-            stack,
-            ledger,
-            before: None,
-        })
+        let before = stack.record().await?.status.emergency.map(|run| run.run_id);
+        Ok(Self { stack, ledger, before })
     }
 
     /// Waits until the emergency has promoted a site and writes go on there.
@@ -93,9 +91,7 @@ pub(crate) fn outage_within(report: &Report, bound: Duration) {
 
 /// What a site has executed, over its socket.
 pub(crate) async fn executed(stack: &Stack, site: &str) -> TestResult<GtidSet> {
-    let mut session = stack.lab().mysql(site).await?;
-    let text: Option<String> = session.query_first("SELECT @@GLOBAL.gtid_executed").await?;
-    Ok(text.unwrap_or_default().parse()?)
+    Ok(support::executed(stack, site).await?.parse()?)
 }
 
 /// Whether a site takes writes.

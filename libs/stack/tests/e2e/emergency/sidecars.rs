@@ -21,7 +21,7 @@ const AGAIN: Duration = Duration::from_secs(60);
 async fn an_absent_sidecar_makes_no_second_writer() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("no-sidecar").with_defaults()).await?;
     let stack = a_paused_sidecar_loses_no_write(stack).await?;
-    let stack = a_candidate_without_its_sidecar_is_waited_for(stack).await?;
+    let stack = Box::pin(a_candidate_without_its_sidecar_is_waited_for(stack)).await?;
     Ok(stack.down().await?)
 }
 

@@ -11,6 +11,7 @@ use nix::unistd::Pid;
 
 use crate::kill::moment::KillPoint;
 use crate::kill::scene::{Failure, Scene, failure, lose_quorum, regain_quorum};
+use crate::support::eventually;
 
 /// How long a run may take once its binary is back.
 const END_BUDGET: Duration = Duration::from_secs(60);
@@ -292,16 +293,9 @@ async fn ask_bus(stack: &Stack, subject: &'static str) -> Result<Option<String>,
 
 /// Waits until the application is told of a write again.
 async fn await_writes(ledger: &Running) -> Result<(), Failure> {
-    let (before, started) = (ledger.acknowledged(), Instant::now());
-    while ledger.acknowledged() == before {
-        if started.elapsed() > WRITES_BUDGET {
-            return Err(failure(format!(
-                "no write was acknowledged for {WRITES_BUDGET:?} after the run"
-            )));
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    Ok(())
+    let before = ledger.acknowledged();
+    let more = async || Ok((ledger.acknowledged() > before).then_some(()));
+    eventually("a write after the run", WRITES_BUDGET, more).await
 }
 
 /// What each kill cost.

@@ -20,6 +20,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use mysql_async::prelude::Queryable as _;
 
 use crate::lease::writer::Writer;
+use crate::support::{SOON, end, end_of, eventually};
 
 const FIRST: &str = "iad";
 /// What the guard's `wait_timeout` is at most with a lease of 10 s, and a second for the event.
@@ -85,21 +86,20 @@ async fn metric(stack: &Stack, name: &str) -> f64 {
 
 /// Waits until the first site's sidecar holds the lease for its server.
 async fn holds(stack: &Stack) {
-    let began = Instant::now();
-    loop {
+    let api: kube::Api<Lease> = kube::Api::namespaced(stack.lab().kube_client("admin").await.unwrap(), "default");
+    let held = eventually("a lease that is held", Duration::from_secs(20), async || {
         // One that was just started does not answer yet.
         let left = metric(stack, "bloodraven_sidecar_seconds_to_deadline").await;
-        let client = stack.lab().kube_client("admin").await.unwrap();
-        let api: kube::Api<Lease> = kube::Api::namespaced(client, "default");
-        if left > 7.0 && api.get_opt("mysql-orders-writer").await.unwrap().is_some() {
-            return;
-        }
-        assert!(
-            began.elapsed() < Duration::from_secs(20),
-            "the lease is not held: {left} s left"
-        );
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        Ok(api.get_opt("mysql-orders-writer").await?.filter(|_| left > 7.0))
+    });
+    held.await.unwrap();
+}
+
+/// Waits until the lease is given back, and has no holder.
+async fn is_released(stack: &Stack) {
+    let released = async || Ok(Some(lease(stack).await).filter(|(_, state)| state == "Released"));
+    let (holder, _) = eventually("the release", SOON, released).await.unwrap();
+    assert_eq!(holder, None);
 }
 
 /// X-LEASE-03, X-LEASE-06: a sidecar that is killed takes its lock with it, and mysqld fences itself before its last renewal runs out, and
@@ -120,15 +120,9 @@ async fn a_killed_sidecar_fences_its_server() {
     assert!(took > Duration::from_secs(6) && took < LEASE, "{took:?}");
     assert_eq!(is_fenced(&stack, FIRST).await, (true, false));
     stack.start_sidecar(FIRST).unwrap();
-    let began = Instant::now();
-    while metric(&stack, "bloodraven_sidecar_fences_total{cause=\"guard\"}").await != 1.0 {
-        assert!(
-            began.elapsed() < Duration::from_secs(10),
-            "{:?}",
-            stack.sidecar_logs(FIRST).last()
-        );
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let fences = "bloodraven_sidecar_fences_total{cause=\"guard\"}";
+    let counted = async || Ok((metric(&stack, fences).await == 1.0).then_some(()));
+    eventually("the count of the fence", LEASE, counted).await.unwrap();
     stack.down().await.unwrap();
 }
 
@@ -147,11 +141,7 @@ async fn a_paused_sidecar_fences_its_server() {
     assert!(took <= GUARD + SLACK, "{took:?}");
     assert!(took < LEASE, "{took:?}");
     stack.resume_sidecar(FIRST).unwrap();
-    let began = Instant::now();
-    while lease(&stack).await.1 != "Released" {
-        assert!(began.elapsed() < Duration::from_secs(15), "{:?}", lease(&stack).await);
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    is_released(&stack).await;
     assert_eq!(is_fenced(&stack, FIRST).await, (true, false));
     stack.down().await.unwrap();
 }
@@ -167,15 +157,7 @@ async fn a_killed_server_gives_its_lease_back() {
     assert!(holder.is_some_and(|holder| holder.starts_with("iad/")));
     let killed = Instant::now();
     stack.lab().kill(&ProcessName::mysql(FIRST)).await.unwrap();
-    loop {
-        let (holder, state) = lease(&stack).await;
-        if state == "Released" {
-            assert_eq!(holder, None);
-            break;
-        }
-        assert!(killed.elapsed() < Duration::from_secs(10), "{state}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    is_released(&stack).await;
     println!("mysqld SIGKILL: the lease was given back after {:?}", killed.elapsed());
     assert!(
         killed.elapsed() < Duration::from_secs(2) + SLACK,
@@ -239,19 +221,13 @@ async fn the_lease_goes_with_the_role(stack: &Stack) {
     let ledger = stack.start_ledger().await.unwrap();
     for target in ["pdx", "iad"] {
         let asked = stack.annotate(target).await.unwrap();
-        let group = stack.wait_for_end(&asked, Duration::from_secs(60)).await.unwrap();
-        let run = asked.run(&group).unwrap();
-        let outcome = run.result.as_ref().map(|result| result.outcome);
-        assert_eq!(outcome, Some(Outcome::Succeeded), "{run:#?}");
-        let began = Instant::now();
-        loop {
+        let run = end_of(stack, &asked, Duration::from_secs(60)).await.unwrap();
+        assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
+        let moved = eventually("the lease at the target", Duration::from_secs(5), async || {
             let (holder, state) = lease(stack).await;
-            if state == "Held" && holder.is_some_and(|holder| holder.starts_with(&format!("{target}/"))) {
-                break;
-            }
-            assert!(began.elapsed() < Duration::from_secs(5), "{state}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+            Ok(holder.filter(|holder| state == "Held" && holder.starts_with(&format!("{target}/"))))
+        });
+        moved.await.unwrap();
         // Long enough for any deadline that was not renewed, and for the guard.
         stays(stack, target, (false, false), LEASE + Duration::from_secs(2)).await;
     }

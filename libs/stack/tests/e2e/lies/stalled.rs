@@ -73,18 +73,18 @@ async fn lost_and_refused_writes_change_no_outcome() -> TestResult {
 /// spec: PF-DUR-04, PF-DUR-05, PF-DUR-07
 async fn a_released_run_that_cannot_be_recorded_ends_soon(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
-    settled(stack).await?;
+    let (_, target) = settled(stack).await?;
     let faults = stack.api_faults()?;
     let answer = HttpFault::Answer(422);
     let rules = ["Publishing", "Succeeded"].map(|phase| faults.rule(Written::Phase(phase).rule(answer)));
-    let asked = stack.annotate("pdx").await?;
+    let asked = stack.annotate(target).await?;
     let marker = marked(stack, &asked, RELEASED).await?;
     assert_eq!(
         (marker.outcome, marker.reason),
         (Outcome::Succeeded, None),
         "{marker:?}"
     );
-    assert_eq!(writable_sites(stack).await?, ["pdx"]);
+    assert_eq!(writable_sites(stack).await?, [target]);
     drop(rules);
     let run = recorded(stack, &asked, &marker).await?;
     let last = stack

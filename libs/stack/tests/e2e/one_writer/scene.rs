@@ -84,7 +84,7 @@ pub(crate) async fn play(
     play_on(name, stack, promise, steps).await
 }
 
-/// The same on a stack on which another situation has been played, and has left the first site the primary.
+/// The same on a stack that is up, and whose primary is the first site.
 pub(crate) async fn play_on(
     name: &str,
     stack: Stack,
@@ -139,9 +139,9 @@ impl Scene {
         stack.wait_for_writes(&ledger, STEADY, PATIENCE).await?;
         Ok(Self {
             began: ledger.running.now(),
+            before: stack.record().await?.status.emergency.map(|run| run.run_id),
             stack,
             ledger,
-            before: None,
         })
     }
 

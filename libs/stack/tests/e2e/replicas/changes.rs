@@ -6,7 +6,7 @@ use bloodraven_stack::{Asked, Held, Program, Replica, Stack, StackOptions, Stop}
 use bloodraven_types::{Outcome, Phase};
 use serde_json::json;
 
-use crate::support::{TestResult, judge, writable_sites};
+use crate::support::{TestResult, goes_on, judge, writable_sites};
 
 /// How long a run may take in which a leader is lost: its Lease, the repetition of its command, and a busy machine.
 const RUN: Duration = Duration::from_secs(60);
@@ -156,6 +156,7 @@ async fn a_woken_leader_stands_by(stack: &Stack) -> TestResult {
         assert_eq!(writable_sites(stack).await?, [target.as_str()]);
         assert_eq!(stack.leaders(moment.program).await, [next]);
     }
+    goes_on(&ledger).await?;
     judge(stack, ledger).await?;
     Ok(())
 }
@@ -181,6 +182,7 @@ async fn a_rolling_restart_disturbs_no_run(stack: &Stack) -> TestResult {
         }
         succeeds(stack, &asked, target).await?;
     }
+    goes_on(&ledger).await?;
     judge(stack, ledger).await?;
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_stack::Stack;
+use bloodraven_stack::{Stack, StackOptions};
 use mysql_async::prelude::Queryable;
 
 use crate::support::{RUN, TestResult, application, as_root, ask, end, event, eventually, executed, is_active, judge};
@@ -13,21 +13,23 @@ const HANDED_OVER: Duration = Duration::from_secs(20);
 /// An event that inserts a row each second goes on at exactly one site through a planned failover there and back: the new primary's rows
 /// come, the former one's end with its fence, and no site gets a transaction of its own. One that was switched off at the primary stays
 /// off, although its replicas show both alike. One that the controllers may not switch on is told of. report: B75
-pub(super) async fn events_fire_at_the_primary_alone(stack: &Stack) -> TestResult {
+#[tokio::test(flavor = "multi_thread")]
+async fn events_fire_at_the_primary_alone() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("events").with_sidecars()).await?;
     let ledger = stack.start_ledger().await?;
-    is_active(stack, "iad").await?;
+    is_active(&stack, "iad").await?;
     let statements = [
         "CREATE TABLE app.ticks (id BIGINT AUTO_INCREMENT PRIMARY KEY, server INT, event VARCHAR(9))",
         "CREATE EVENT app.tick ON SCHEDULE EVERY 1 SECOND DO INSERT INTO app.ticks (server, event) VALUES (@@server_id, 'tick')",
         "CREATE EVENT app.off ON SCHEDULE EVERY 1 SECOND DISABLE DO INSERT INTO app.ticks (server, event) VALUES (@@server_id, 'off')",
     ];
-    let mut application = application(stack, "iad").await?;
+    let mut application = application(&stack, "iad").await?;
     for statement in statements {
         application.query_drop(statement).await?;
     }
     application.disconnect().await?;
     as_root(
-        stack,
+        &stack,
         "iad",
         &["CREATE EVENT app.ofroot ON SCHEDULE EVERY 1 HOUR DO DO 0"],
     )
@@ -47,14 +49,14 @@ pub(super) async fn events_fire_at_the_primary_alone(stack: &Stack) -> TestResul
     .await?;
 
     for (from, to) in [("iad", "pdx"), ("pdx", "iad")] {
-        fires_at(stack, from, from).await?;
-        let run = ask(stack, to).await?;
+        fires_at(&stack, from, from).await?;
+        let run = ask(&stack, to).await?;
         assert_eq!(end(&run).map(|end| end.1), Some(None), "{run:#?}");
-        let before = rows(stack, to, from).await?;
-        fires_at(stack, to, to).await?;
-        assert_eq!(rows(stack, to, from).await?, before, "{from} has fired beside {to}");
+        let before = rows(&stack, to, from).await?;
+        fires_at(&stack, to, to).await?;
+        assert_eq!(rows(&stack, to, from).await?, before, "{from} has fired beside {to}");
     }
-    event(stack, "EventsDisabled", "app.ofroot").await?;
+    event(&stack, "EventsDisabled", "app.ofroot").await?;
     let mut root = stack.lab().mysql("iad").await?;
     let off: Option<u64> = root
         .query_first("SELECT COUNT(*) FROM app.ticks WHERE event = 'off'")
@@ -63,7 +65,7 @@ pub(super) async fn events_fire_at_the_primary_alone(stack: &Stack) -> TestResul
     root.disconnect().await?;
     // No site has a transaction that the primary lacks.
     stack.settled().await?;
-    let primary = executed(stack, "iad").await?;
+    let primary = executed(&stack, "iad").await?;
     for site in ["pdx", "ord"] {
         let mut root = stack.lab().mysql(site).await?;
         let extra: Option<String> = root
@@ -79,7 +81,8 @@ pub(super) async fn events_fire_at_the_primary_alone(stack: &Stack) -> TestResul
             "{extra:?}"
         );
     }
-    judge(stack, ledger).await?;
+    judge(&stack, ledger).await?;
+    stack.down().await?;
     Ok(())
 }
 

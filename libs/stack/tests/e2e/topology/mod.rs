@@ -27,16 +27,6 @@ async fn followers_and_second_primaries_are_set_right() -> TestResult {
     Ok(())
 }
 
-/// The primary role goes with its events, and outlives a restart of mysqld.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_role_moves_with_its_events_and_outlives_a_restart() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("role").with_sidecars()).await?;
-    events::events_fire_at_the_primary_alone(&stack).await?;
-    reassert::writes_go_on_when_the_primary_is_soon_back(&stack).await?;
-    stack.down().await?;
-    Ok(())
-}
-
 /// Neither a DNS record nor a status that cannot be written makes a second writer or hides a loss. The second leaves two servers dead.
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_outputs_harm_nothing() -> TestResult {

@@ -55,9 +55,11 @@ async fn a_primary_that_fenced_itself_is_opened_again() -> TestResult {
 
 /// mysqld dies and is back, read-only, within moments: by a promotion or by a re-assert the group takes writes again by itself, and
 /// the two never get in each other's way: one site takes writes at any moment. spec: PF-HEA-02, X-LEASE-01, SB-01
-pub(super) async fn writes_go_on_when_the_primary_is_soon_back(stack: &Stack) -> TestResult {
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_go_on_when_the_primary_is_soon_back() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("soon-back").with_sidecars()).await?;
     let ledger = stack.start_ledger().await?;
-    is_active(stack, "iad").await?;
+    is_active(&stack, "iad").await?;
     stack.lab().kill(&mysqld("iad")).await?;
     let killed = Instant::now();
     stack.lab().start(&mysqld("iad")).await?;
@@ -76,6 +78,7 @@ pub(super) async fn writes_go_on_when_the_primary_is_soon_back(stack: &Stack) ->
     );
     let report = stack.judge(ledger).await?;
     assert!(report.overlaps.is_empty(), "{:?}", report.overlaps);
+    stack.down().await?;
     Ok(())
 }
 
