@@ -30,9 +30,6 @@ mod writable;
 use bloodraven_xtask::Workspace;
 use bloodraven_xtask::cli::{Chaos, Experiment};
 
-/// The folder of scenarios.
-const SCENARIOS: &str = "chaos/scenarios";
-
 /// Does what `cargo xtask chaos` asks for.
 ///
 /// # Errors

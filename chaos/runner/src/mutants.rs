@@ -7,10 +7,9 @@ use std::process::Command;
 use anyhow::{Context, bail};
 use bloodraven_xtask::Workspace;
 
-use crate::SCENARIOS;
 use crate::outcome::Result;
 use crate::playground::{Extras, docker};
-use crate::scenario::Scenario;
+use crate::scenario::{SCENARIOS, Scenario};
 use crate::suite::{play_until_shown, with_group};
 
 /// The folder of patches.
@@ -152,8 +151,7 @@ mod tests {
     use std::process::Command;
 
     use super::{FOLDER, read_folder};
-    use crate::SCENARIOS;
-    use crate::scenario::Scenario;
+    use crate::scenario::{SCENARIOS, Scenario};
 
     /// Each patch applies to the sources as they are, and its scenario is in the catalogue.
     #[test]

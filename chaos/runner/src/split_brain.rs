@@ -12,9 +12,9 @@ use serde_json::{Map, Value, json};
 
 use crate::outcome::{Outcome, Result, Verdict};
 use crate::playground::{ComposeGroup, Extras};
-use crate::scenario::{Bounds, Scenario};
+use crate::report;
+use crate::scenario::{Bounds, SCENARIOS, Scenario};
 use crate::suite::{play_until_shown, report_folder, with_group};
-use crate::{SCENARIOS, report};
 
 /// The scenario that all three play.
 const SCENARIO: &str = "split-brain";

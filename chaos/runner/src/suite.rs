@@ -15,8 +15,8 @@ use tokio::sync::RwLock;
 use crate::outcome::{Outcome, Result};
 use crate::play::{NotWhole, play};
 use crate::playground::{ComposeGroup, Extras, Project, with_project};
-use crate::scenario::Scenario;
-use crate::{SCENARIOS, cluster, report, self_check};
+use crate::scenario::{SCENARIOS, Scenario};
+use crate::{cluster, report, self_check};
 
 /// Services of the compose file that the suite has its own in place of.
 const WITHOUT: [&str; 1] = ["client"];
@@ -278,9 +278,8 @@ mod tests {
     use std::path::Path;
 
     use super::{conclude, may_show_nothing, playing_order};
-    use crate::SCENARIOS;
     use crate::outcome::Outcome;
-    use crate::scenario::Scenario;
+    use crate::scenario::{SCENARIOS, Scenario};
 
     /// A scenario that was asked for by name and showed nothing fails the suite; of all scenarios two may, and not three. report: B76
     #[test]

@@ -8,9 +8,9 @@ use bloodraven_xtask::Workspace;
 
 use crate::clients::CANDIDATES;
 use crate::playground::{ComposeGroup, Extras};
-use crate::scenario::Scenario;
+use crate::report;
+use crate::scenario::{SCENARIOS, Scenario};
 use crate::suite::{play_or_tell, report_folder, with_group};
-use crate::{SCENARIOS, report};
 
 /// Restarts every pod, as an upgrade does.
 const SCENARIO: &str = "rolling-restart";

@@ -50,11 +50,11 @@ fn read_folder(folder: &Path, above: &str, files: &mut Imports) -> anyhow::Resul
     Ok(())
 }
 
-/// What a file imports by `use`. What it only passes on by `pub use`, and what its tests import, does not count.
+/// What a file imports by `use` or names by a path. What it only passes on by `pub use`, and what its tests import, does not count.
 fn imports(module: &str, text: &str) -> Vec<String> {
     let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let statements = code.split("\nuse ").skip(1).filter_map(|rest| rest.split(';').next());
-    let leaves = statements.flat_map(leaves);
+    let leaves = statements.flat_map(leaves).chain(paths_in_code(code));
     let absolute = leaves.map(|leaf| {
         let (mut base, mut rest) = (module, leaf.as_str());
         while let Some(below) = rest.strip_prefix("super::") {
@@ -64,6 +64,18 @@ fn imports(module: &str, text: &str) -> Vec<String> {
             .map_or_else(|| format!("{base}::{rest}"), str::to_owned)
     });
     absolute.collect()
+}
+
+/// The paths outside of comments and imports: a file that calls `cut::prepare()` needs no `use` for a module of its own.
+fn paths_in_code(code: &str) -> impl Iterator<Item = String> {
+    let mut in_import = false;
+    let lines = code.lines().map(str::trim).filter(move |line| {
+        let is_import = in_import || line.split(' ').take(2).any(|word| word == "use");
+        in_import = is_import && !line.ends_with(';') && !line.starts_with("//");
+        !is_import && !line.starts_with("//")
+    });
+    let words = lines.flat_map(|line| line.split(|letter: char| !letter.is_alphanumeric() && !"_:".contains(letter)));
+    words.filter(|word| word.contains("::")).map(str::to_owned)
 }
 
 /// The paths of an import: `a::{b, c::d}` has two.
@@ -104,8 +116,8 @@ mod tests {
     /// Imports are read in each of their forms; what is passed on is none, and neither is a word in a text.
     #[test]
     fn imports_are_read() {
-        let text =
-            "\nuse crate::{a::{One, Two}, e};\nuse super::f::Four;\npub use crate::g::Five;\n// May use crate::h;\n";
-        assert_eq!(imports("::b::c", text), ["::a::One", "::a::Two", "::e", "::b::f::Four"]);
+        let text = "\nuse crate::{a::{One, Two}, e};\nuse super::f::Four;\npub use crate::{\ng::Five,\n};\n// May use crate::h;\ni::six();";
+        let expected = ["::a::One", "::a::Two", "::e", "::b::f::Four", "::b::c::i::six"];
+        assert_eq!(imports("::b::c", text), expected);
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
-use super::Breakage;
+use super::breakage::Breakage;
 use crate::observer::now;
 use crate::playground::{Hardware, Pods, Project, checked, docker};
 use crate::scenario::object::TimeChaos;

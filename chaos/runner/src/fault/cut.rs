@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 
-use super::Breakage;
+use super::breakage::Breakage;
 use super::delay::Delayed;
 use super::link::{Line, Reach};
 use crate::playground::{Container, Pods, Project};

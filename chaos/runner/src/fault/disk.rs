@@ -14,7 +14,7 @@ use nix::errno::Errno;
 use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
 
-use super::Breakage;
+use super::breakage::Breakage;
 use crate::playground::{DATA, OWN_SITE, Pods, Project, checked};
 use crate::scenario::object::{IoAction, IoChaos, IoMethod};
 

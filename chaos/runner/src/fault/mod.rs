@@ -4,6 +4,7 @@
 //! object, pods ─► prepare ─► begin ─► prove: is it so, seen from both ends? ─► … ─► heal
 //! ```
 
+mod breakage;
 mod clock;
 mod cut;
 mod delay;
@@ -18,18 +19,7 @@ use anyhow::Context;
 use crate::playground::{Container, Pods, Project};
 use crate::scenario::Shape;
 use crate::scenario::object::{Fault, Object};
-
-/// Something that can be broken.
-pub(crate) trait Breakage: Send {
-    /// Breaks it.
-    fn begin(&mut self) -> anyhow::Result<()>;
-
-    /// Looks whether it is broken in the way that was meant. An error says why not: then nothing is shown by what follows.
-    fn prove(&mut self) -> anyhow::Result<()>;
-
-    /// Ends it, also when it was broken in part.
-    fn heal(&mut self) -> anyhow::Result<()>;
-}
+pub(crate) use breakage::Breakage;
 
 /// What a container's network still has of a fault.
 pub(crate) fn left(container: &Container) -> anyhow::Result<Vec<String>> {

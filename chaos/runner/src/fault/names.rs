@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 
-use super::Breakage;
+use super::breakage::Breakage;
 use super::cut::TABLE;
 use crate::playground::{Container, Pods, Project};
 use crate::scenario::object::{DnsAction, DnsChaos};

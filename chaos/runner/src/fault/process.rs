@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::Breakage;
+use super::breakage::Breakage;
 use crate::playground::{Pods, Project, docker};
 use crate::scenario::Shape;
 use crate::scenario::object::{PodAction, PodChaos};

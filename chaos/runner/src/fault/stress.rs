@@ -6,7 +6,7 @@ use std::thread::{JoinHandle, available_parallelism};
 
 use anyhow::{anyhow, bail};
 
-use super::Breakage;
+use super::breakage::Breakage;
 use crate::scenario::object::StressChaos;
 
 /// Loops for each processor, so that no other process has one alone.

@@ -24,6 +24,8 @@ pub use during::During;
 use object::{Fault, Object};
 pub use words::{Load, RunKind, Shape};
 
+/// The folder of scenarios.
+pub(crate) const SCENARIOS: &str = "chaos/scenarios";
 /// What all annotations of scenarios begin with.
 const PREFIX: &str = "chaos.bloodraven.shipstream.io/";
 /// Annotations of each object.
