@@ -1,15 +1,13 @@
 //! The caches beside the runs: each group that has one is looked after in a task of its own, at its own pace.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use bloodraven_controllers::common::watched_groups::{self, GroupNews};
-use bloodraven_controllers::dragonfly_promoter::{PassReport, look_after};
+use bloodraven_controllers::common::watched_groups;
+use bloodraven_controllers::dragonfly_promoter::{PassReport, look_after, without_cache_is_gone};
 use bloodraven_service::Context;
 use bloodraven_types::Group;
 use bloodraven_worker::{Clients, group_news};
-use futures::future::{BoxFuture, ready};
-use futures::{FutureExt, StreamExt};
+use futures::StreamExt;
 
 use crate::config::PromoterConfig;
 use crate::passwords::Passwords;
@@ -17,8 +15,6 @@ use crate::work::PromoterContext;
 
 const PROMOTIONS: &str = "bloodraven_dragonfly_promotions_total";
 const SITE_UP: &str = "bloodraven_dragonfly_site_up";
-/// How often a group's Secret is read anew.
-const PASSWORD: Duration = Duration::from_secs(30);
 
 pub(crate) fn describe() {
     metrics::describe_counter!(
@@ -37,9 +33,12 @@ pub(crate) fn spawn(context: &Context<PromoterConfig>, clients: &Clients, ctx: P
         |_, _| true,
         move |feed| {
             let name = format!("caches {}", feed.latest().key);
-            let seen = feed.subscribe();
-            let latest = move || seen.has_changed().is_ok().then(|| Arc::clone(&seen.borrow()));
-            let kept = look_after(ctx.clone(), latest, read_passwords(passwords.clone()), report);
+            let passwords = passwords.clone();
+            let read_password = move |group: Arc<Group>| {
+                let passwords = passwords.clone();
+                async move { passwords.refresh(&group).await }
+            };
+            let kept = look_after(ctx.clone(), feed.subscribe(), read_password, report);
             let cancel = cancel.clone();
             tasks.spawn(name, async move {
                 cancel.run_until_cancelled(kept).await;
@@ -47,29 +46,6 @@ pub(crate) fn spawn(context: &Context<PromoterConfig>, clients: &Clients, ctx: P
         },
     );
     context.tasks.spawn_loop("caches", caches);
-}
-
-/// A group that has no cache, or none any more, is not looked after.
-fn without_cache_is_gone(news: GroupNews) -> GroupNews {
-    match news {
-        GroupNews::Applied(group) if group.spec.dragonfly.as_ref().is_none_or(|cache| !cache.enabled) => {
-            GroupNews::Gone(group.key.clone())
-        }
-        GroupNews::Applied(_) | GroupNews::Gone(_) | GroupNews::Unreadable { .. } => news,
-    }
-}
-
-/// Reads the group's password before its first pass, and every so often.
-fn read_passwords(passwords: Passwords) -> impl FnMut(Arc<Group>) -> BoxFuture<'static, ()> {
-    let mut read_at: Option<Instant> = None;
-    move |group| {
-        if read_at.is_some_and(|at| at.elapsed() < PASSWORD) {
-            return ready(()).boxed();
-        }
-        read_at = Some(Instant::now());
-        let passwords = passwords.clone();
-        async move { passwords.refresh(&group).await }.boxed()
-    }
 }
 
 fn report(group: &Group, tended: &PassReport) {

@@ -20,7 +20,7 @@ use bloodraven_types::{Group, Reason, SiteName};
 pub use gate::{CacheGate, TakeoverMemory};
 pub use sync::sync_cache;
 pub use takeover::{follow_takeover, take_over_cache};
-pub use topology::{CacheReconciler, PassReport, look_after};
+pub use topology::{CacheReconciler, PassReport, look_after, without_cache_is_gone};
 pub use work::DragonflyPromoter;
 
 use crate::common::probe;

@@ -12,14 +12,18 @@ use bloodraven_failover::claim::{self, Claim};
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheLabels, CachePublication, Clock, Database, GroupStore};
 use bloodraven_types::cache::{CachePromotionResult, DragonflyStatus};
 use bloodraven_types::{EventReason, Group, SiteName};
+use tokio::sync::watch;
 
 use super::CacheContext;
 use super::promotion::promote;
+use crate::common::watched_groups::GroupNews;
 
 /// How often labels are looked at that this process has not changed.
 const RELABEL: Duration = Duration::from_secs(10);
 /// The same after a change: the call that moves a label does not look for pods that have come since the last look.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// How often the password of a group's caches is read anew.
+const PASSWORD_EVERY: Duration = Duration::from_secs(30);
 
 /// What one pass has done, for logs and metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,17 +45,33 @@ pub struct CacheReconciler {
     labelled: Option<(BTreeMap<SiteName, CacheLabels>, Duration)>,
 }
 
-/// Looks after the caches of one group at its own pace, until `latest` has no version of it any more. `prepare` is awaited before each pass,
-/// and `report` hears what it has done.
+/// A group that has no cache, or none any more, is not looked after.
+#[must_use]
+pub fn without_cache_is_gone(news: GroupNews) -> GroupNews {
+    match news {
+        GroupNews::Applied(group) if group.spec.dragonfly.as_ref().is_none_or(|cache| !cache.enabled) => {
+            GroupNews::Gone(group.key.clone())
+        }
+        GroupNews::Applied(_) | GroupNews::Gone(_) | GroupNews::Unreadable { .. } => news,
+    }
+}
+
+/// Looks after the caches of one group at its own pace, until the group is gone. `read_password` is awaited before the first pass and
+/// every so often, and `report` hears what each pass has done.
 pub async fn look_after<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock, F: Future<Output = ()>>(
     ctx: CacheContext<K, L, D, S, C>,
-    latest: impl Fn() -> Option<Arc<Group>>,
-    mut prepare: impl FnMut(Arc<Group>) -> F,
+    latest: watch::Receiver<Arc<Group>>,
+    read_password: impl Fn(Arc<Group>) -> F,
     report: impl Fn(&Group, &PassReport),
 ) {
     let mut reconciler = CacheReconciler::default();
-    while let Some(group) = latest() {
-        prepare(Arc::clone(&group)).await;
+    let mut password_due = Duration::ZERO;
+    while latest.has_changed().is_ok() {
+        let (group, now) = (Arc::clone(&latest.borrow()), ctx.ctx.clock.monotonic());
+        if now >= password_due {
+            password_due = now + PASSWORD_EVERY;
+            read_password(Arc::clone(&group)).await;
+        }
         report(&group, &Box::pin(reconciler.tend(&ctx, &group)).await);
         ctx.ctx.clock.sleep(group.spec.poll_interval.get()).await;
     }

@@ -1,16 +1,17 @@
 //! The dragonfly promoter's process, with the loops that ship: one carries out commands, one looks after the caches beside the runs.
 
 use std::future::ready;
-use std::sync::Arc;
 
 use bloodraven_controllers::common::commands::Work;
 use bloodraven_controllers::common::step_context::Refused;
-use bloodraven_controllers::dragonfly_promoter::{CacheContext, DragonflyPromoter, look_after};
+use bloodraven_controllers::common::watched_groups::GroupFeed;
+use bloodraven_controllers::dragonfly_promoter::{CacheContext, DragonflyPromoter, look_after, without_cache_is_gone};
 use bloodraven_controllers::{CancelFlag, GivenCommand};
 use bloodraven_types::{Command, Fact, GroupKey, RunRef};
+use futures::{FutureExt, StreamExt};
 
-use super::commands;
 use super::role::ProcessContext;
+use super::{commands, groups};
 use crate::bus::Inbox;
 use crate::cache::SimCaches;
 use crate::clock::SimClock;
@@ -46,7 +47,7 @@ impl Work for Promoter {
 }
 
 /// One life of it.
-pub(super) async fn serve(role: ProcessContext, inbox: Inbox) {
+pub(super) async fn serve(role: ProcessContext, inbox: Inbox, changes: Inbox) {
     let caches = SimCaches::of(&role.world);
     let ctx = CacheContext {
         cache: caches.clone(),
@@ -55,12 +56,13 @@ pub(super) async fn serve(role: ProcessContext, inbox: Inbox) {
         gate: Default::default(),
         memory: Default::default(),
     };
-    let world = role.world.clone();
-    let latest = move || Some(Arc::new(world.group()));
-    let beside = look_after(ctx.clone(), latest, |_| ready(()), |_, _| {});
     let promoter = Promoter {
         world: role.world.clone(),
-        work: DragonflyPromoter(ctx),
+        work: DragonflyPromoter(ctx.clone()),
     };
+    let news = groups::news(&role.world, changes).map(without_cache_is_gone);
+    let begin =
+        |feed: &mut GroupFeed| vec![look_after(ctx.clone(), feed.subscribe(), |_| ready(()), |_, _| {}).boxed()];
+    let beside = groups::look_after(news, |_, _| true, begin);
     futures::join!(commands::serve(role, inbox, promoter), beside);
 }

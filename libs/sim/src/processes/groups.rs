@@ -24,15 +24,18 @@ pub(super) fn versions(world: &World, inbox: Inbox) -> impl Stream<Item = Arc<Gr
     once(ready(Arc::new(world.group()))).chain(changes)
 }
 
+/// The same as news of a watch.
+pub(super) fn news(world: &World, inbox: Inbox) -> impl Stream<Item = GroupNews> + use<> {
+    versions(world, inbox).map(GroupNews::Applied)
+}
+
 /// Has the group looked after by the tasks that `begin` makes, with the loop that ships.
 pub(super) async fn look_after(
-    world: &World,
-    inbox: Inbox,
+    news: impl Stream<Item = GroupNews>,
     goes_on: fn(&Group, &Group) -> bool,
     mut begin: impl FnMut(&mut GroupFeed) -> Vec<BoxFuture<'static, ()>>,
 ) {
     let (begun, tasks) = mpsc::unbounded();
-    let news = versions(world, inbox).map(GroupNews::Applied);
     let looked_after = watched_groups::look_after(news, goes_on, |feed| {
         for task in begin(feed) {
             // Whatever is begun is played as long as this loop lives.

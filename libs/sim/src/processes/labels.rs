@@ -7,7 +7,7 @@ use bloodraven_ports::{NodeTaints, PublicationError, TaintOutcome};
 use bloodraven_types::{Group, GroupKey, SiteName};
 use futures::FutureExt;
 
-use super::groups::look_after;
+use super::groups::{look_after, news};
 use super::role::ProcessContext;
 use crate::bus::Inbox;
 use crate::publication::SimPublication;
@@ -31,8 +31,7 @@ impl NodeTaints for SimPublication {
 pub(super) async fn follow(role: ProcessContext, inbox: Inbox) {
     let world = role.world;
     look_after(
-        &world,
-        inbox,
+        news(&world, inbox),
         |_, _| true,
         |feed| {
             let follow = |kind| world.publisher().follow(kind, feed.subscribe()).boxed();

@@ -78,12 +78,17 @@ impl Processes {
             .listen(Subscription::Commands(<SimTopologyManager as Work>::COMMANDS));
         processes.carrying_out(PUBLISHER, World::publisher);
         if world.group().spec.dragonfly.is_some() {
-            let commands = Subscription::Commands(caches::Promoter::COMMANDS);
-            processes.hearing(DRAGONFLY_PROMOTER, commands, |role, inbox| {
-                Box::pin(caches::serve(role, inbox))
+            let role = processes.role(DRAGONFLY_PROMOTER);
+            let commands = role.world.listen(Subscription::Commands(caches::Promoter::COMMANDS));
+            processes.watching(role, commands, |role, commands, changes| {
+                Box::pin(caches::serve(role, commands, changes))
             });
         }
-        processes.managing(commanded, commands);
+        // One process looks after the group, and carries out commands in the role `commanded`.
+        let manager = processes.role(TOPOLOGY_MANAGER);
+        processes.watching(manager, commands, move |role, commands, changes| {
+            Box::pin(topology::serve((role, changes), (commanded.clone(), commands)))
+        });
         processes.hearing(LABELS, Subscription::Changes, |role, inbox| {
             Box::pin(labels::follow(role, inbox))
         });
@@ -144,15 +149,16 @@ impl Processes {
         self.roles.push(Box::pin(process));
     }
 
-    /// The topology manager: one process that looks after the group, and carries out commands in the role `commanded`.
-    fn managing(&mut self, commanded: ProcessContext, commands: Inbox) {
-        let role = self.role(TOPOLOGY_MANAGER);
+    /// A process that takes commands and also watches the group.
+    fn watching(
+        &mut self,
+        role: ProcessContext,
+        commands: Inbox,
+        life: impl Fn(ProcessContext, Inbox, Inbox) -> LocalBoxFuture<'static, ()> + 'static,
+    ) {
         let changes = role.world.listen(Subscription::Changes);
         let inboxes = vec![commands.clone(), changes.clone()];
-        let life = move |role| -> LocalBoxFuture<'static, ()> {
-            let commanded = (commanded.clone(), commands.clone());
-            Box::pin(topology::serve((role, changes.clone()), commanded))
-        };
+        let life = move |role| life(role, commands.clone(), changes.clone());
         self.roles.push(Box::pin(Process::new(role, inboxes, Box::new(life))));
     }
 

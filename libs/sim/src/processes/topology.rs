@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::commands;
-use super::groups::look_after;
+use super::groups::{look_after, news};
 use super::role::ProcessContext;
 use crate::bus::Inbox;
 use crate::journal::Event;
@@ -46,7 +46,9 @@ pub(super) async fn serve(
     };
     let work = commanded.world.topology_manager((shared.0.clone(), latest_probes));
     let owner = format!("topology-manager-{}", role.random.next());
-    let tasks = look_after(&world, changes, goes_on, |feed| begin(&mut role, &shared, &owner, feed));
+    let tasks = look_after(news(&world, changes), goes_on, |feed| {
+        begin(&mut role, &shared, &owner, feed)
+    });
     futures::join!(tasks, commands::serve(commanded, commands, work));
 }
 
