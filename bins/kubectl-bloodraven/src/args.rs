@@ -301,7 +301,7 @@ pub(crate) struct Hold {
     #[command(flatten)]
     pub(crate) name: HoldName,
     /// How long it stands unless it is renewed, 5s to 2m.
-    #[arg(long, value_parser = span, default_value = "60s", value_name = "DURATION")]
+    #[arg(long, value_parser = config_duration, default_value = "60s", value_name = "DURATION")]
     pub(crate) ttl: ConfigDuration,
 }
 
@@ -335,7 +335,7 @@ pub(crate) fn namespace(text: &str) -> Result<String, String> {
     names::namespace_problem(text).map_or_else(|| Ok(text.to_owned()), |problem| Err(problem.to_owned()))
 }
 
-fn span(text: &str) -> Result<ConfigDuration, String> {
+fn config_duration(text: &str) -> Result<ConfigDuration, String> {
     text.parse::<ConfigDuration>().map_err(|error| error.to_string())
 }
 

@@ -299,7 +299,7 @@ mod tests {
 
     /// Durations are written as Kubernetes writes them. spec: PF-OBS-06
     #[test]
-    fn spans_print_like_kubernetes() {
+    fn durations_print_like_kubernetes() {
         for (seconds, text) in [(0, "0s"), (30, "30s"), (300, "5m0s"), (3600, "1h0m0s"), (90, "1m30s")] {
             assert_eq!(ConfigDuration::seconds(seconds).to_string(), text);
         }
@@ -309,7 +309,7 @@ mod tests {
 
     /// A duration that is malformed is refused with the text that was given.
     #[test]
-    fn malformed_spans_are_refused() {
+    fn malformed_durations_are_refused() {
         for text in ["", "5", "s", "-5s", "5x", "5s5", "1..5s", "99999999999999999999h"] {
             let error = text.parse::<ConfigDuration>().unwrap_err();
             assert!(error.to_string().contains(&format!("{text:?}")), "{error}");
@@ -326,9 +326,9 @@ mod tests {
     }
 
     proptest! {
-        /// Every span reads back as itself.
+        /// Every duration reads back as itself.
         #[test]
-        fn spans_read_back(seconds in 0_u64..10_000_000, nanos in 0_u32..1_000_000_000) {
+        fn durations_read_back(seconds in 0_u64..10_000_000, nanos in 0_u32..1_000_000_000) {
             let span = ConfigDuration::new(Duration::new(seconds, nanos - nanos % 1000));
             prop_assert_eq!(span.to_string().parse::<ConfigDuration>().unwrap(), span);
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_types::preflight::{DryRun, Finding};
 
 use super::columns::{fields, table};
-use super::words::{or_nothing, span};
+use super::words::{duration_text, or_nothing};
 
 /// The whole text.
 pub(crate) fn dry_run(answer: &DryRun) -> String {
@@ -49,7 +49,11 @@ fn row(finding: &Finding) -> Vec<String> {
         or_nothing(finding.site.as_ref()),
         or_nothing(finding.session),
         or_nothing(finding.user.as_ref()),
-        or_nothing(finding.seconds.map(|seconds| span(Duration::from_secs(seconds)))),
+        or_nothing(
+            finding
+                .seconds
+                .map(|seconds| duration_text(Duration::from_secs(seconds))),
+        ),
         finding.detail.clone(),
     ]
 }

@@ -1,4 +1,4 @@
-//! Small texts: spans of time as kubectl writes them, and what stands for nothing.
+//! Small texts: durations as kubectl writes them, and what stands for nothing.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use bloodraven_types::time::{ConfigDuration, Timestamp};
 /// What stands where there is nothing to say.
 pub(crate) const NOTHING: &str = "-";
 
-/// A span as text, with the precision that matters at its size: `9s`, `4m10s`, `35m`, `5h10m`, `3d`.
-pub(crate) fn span(duration: Duration) -> String {
+/// A duration as text, with the precision that matters at its size: `9s`, `4m10s`, `35m`, `5h10m`, `3d`.
+pub(crate) fn duration_text(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
     match seconds {
@@ -22,7 +22,7 @@ pub(crate) fn span(duration: Duration) -> String {
 
 /// How long ago a moment is.
 pub(crate) fn age(moment: Timestamp, now: Timestamp) -> String {
-    span(now.since(moment))
+    duration_text(now.since(moment))
 }
 
 /// How long ago a moment is, as the end of a sentence.

@@ -150,15 +150,15 @@ impl State {
             let record = RunRef::of(&self.group);
             let belongs = record.is_some_and(|record| record.epoch == about.epoch && about.revision <= record.revision);
             if belongs {
-                next.extend(self.kept(Input::from_fact(about.run_id, fact.clone()).unwrap()));
+                next.extend(self.after_each_write(Input::from_fact(about.run_id, fact.clone()).unwrap()));
             }
         }
-        next.extend(self.kept(Input::Tick));
+        next.extend(self.after_each_write(Input::Tick));
         next.extend(self.disturbed());
         if self.now < LATE * MOST_LATE_TIMERS {
             let mut late = self.clone();
             late.now += LATE;
-            next.extend(late.kept(Input::Tick));
+            next.extend(late.after_each_write(Input::Tick));
         }
         next
     }
@@ -199,7 +199,7 @@ impl State {
     }
 
     /// The status writer takes an input in, and is killed after any of its writes or none.
-    fn kept(&self, input: Input) -> Vec<Self> {
+    fn after_each_write(&self, input: Input) -> Vec<Self> {
         let mut states = Vec::new();
         let mut state = self.clone();
         let mut next = Some(input);
@@ -258,11 +258,11 @@ impl State {
             let run_id = state.group.run().unwrap().run_id;
             let acted = state.acted().into_iter().find_map(|(next, tells)| Some((next, tells?)));
             if let Some((next, fact)) = acted {
-                let kept = next.kept(Input::from_fact(run_id, fact).unwrap());
-                state = kept.last().cloned().unwrap_or(next);
+                let written = next.after_each_write(Input::from_fact(run_id, fact).unwrap());
+                state = written.last().cloned().unwrap_or(next);
             }
             state.now += LATE;
-            state = state.kept(Input::Tick).last().cloned().unwrap_or(state);
+            state = state.after_each_write(Input::Tick).last().cloned().unwrap_or(state);
         }
         false
     }

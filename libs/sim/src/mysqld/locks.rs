@@ -35,7 +35,7 @@ pub(super) enum Mode {
 
 /// How long a lock is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ConfigDuration {
+pub(super) enum LockDuration {
     Statement,
     Transaction,
     /// Until `UNLOCK TABLES`.
@@ -56,7 +56,7 @@ pub(super) enum Owner {
 pub(super) struct Request {
     pub(super) key: Key,
     pub(super) mode: Mode,
-    pub(super) span: ConfigDuration,
+    pub(super) duration: LockDuration,
 }
 
 /// Every lock that is held.
@@ -133,13 +133,13 @@ impl Locks {
             *own == owner
                 && held.key == Key::Global
                 && held.mode == Mode::KeepFromWriting
-                && held.span == ConfigDuration::Tables
+                && held.duration == LockDuration::Tables
         })
     }
 
     /// Whether the session has `LOCK TABLES`.
     pub(super) fn holds_tables(&self, owner: Owner) -> bool {
-        let own = |one: &&(Owner, Request)| one.0 == owner && one.1.span == ConfigDuration::Tables;
+        let own = |one: &&(Owner, Request)| one.0 == owner && one.1.duration == LockDuration::Tables;
         self.0
             .iter()
             .filter(own)
@@ -163,8 +163,8 @@ impl Locks {
     }
 
     /// Gives up what is held for so long.
-    pub(super) fn release(&mut self, owner: Owner, span: ConfigDuration) {
-        self.0.retain(|(own, held)| *own != owner || held.span != span);
+    pub(super) fn release(&mut self, owner: Owner, duration: LockDuration) {
+        self.0.retain(|(own, held)| *own != owner || held.duration != duration);
     }
 
     /// Gives up everything.
@@ -175,7 +175,7 @@ impl Locks {
     /// A transaction that is prepared keeps its locks, whichever session prepared it.
     pub(super) fn hand_over(&mut self, from: Owner, to: Owner) {
         for (owner, held) in &mut self.0 {
-            if *owner == from && held.span == ConfigDuration::Transaction {
+            if *owner == from && held.duration == LockDuration::Transaction {
                 *owner = to;
             }
         }

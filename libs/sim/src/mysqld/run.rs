@@ -2,30 +2,30 @@
 
 use std::time::Duration;
 
-use super::locks::{ConfigDuration, Key, Mode, Owner, Request};
+use super::locks::{Key, LockDuration, Mode, Owner, Request};
 use super::session::{Prepared, Running, Session, Step, Transaction};
 use super::statement::{Answer, Refusal, Replication, Statement, Table, Variable};
 use super::{EVENT_EVERY, Mysqld, Outcome, SCHEDULER};
 
-const fn lock(key: Key, mode: Mode, span: ConfigDuration) -> Step {
-    Step::Lock(Request { key, mode, span })
+const fn lock(key: Key, mode: Mode, duration: LockDuration) -> Step {
+    Step::Lock(Request { key, mode, duration })
 }
 
 /// What keeps every session from writing and committing for the length of a statement.
 const STILL: [Step; 2] = [
-    lock(Key::Global, Mode::KeepFromWriting, ConfigDuration::Statement),
-    lock(Key::Commit, Mode::KeepFromWriting, ConfigDuration::Statement),
+    lock(Key::Global, Mode::KeepFromWriting, LockDuration::Statement),
+    lock(Key::Commit, Mode::KeepFromWriting, LockDuration::Statement),
 ];
 const COMMIT: [Step; 3] = [
-    lock(Key::Commit, Mode::Write, ConfigDuration::Statement),
+    lock(Key::Commit, Mode::Write, LockDuration::Statement),
     Step::MayWrite,
     Step::Acknowledgement,
 ];
 /// A schema change waits for a backup while it holds the global lock.
 const CHANGE_SCHEMA: [Step; 3] = [
     Step::MayWrite,
-    lock(Key::Global, Mode::Write, ConfigDuration::Statement),
-    lock(Key::Backup, Mode::Write, ConfigDuration::Statement),
+    lock(Key::Global, Mode::Write, LockDuration::Statement),
+    lock(Key::Backup, Mode::Write, LockDuration::Statement),
 ];
 
 impl Mysqld {
@@ -43,16 +43,16 @@ impl Mysqld {
             Statement::Insert { into, takes } => {
                 let write = [
                     Step::MayWrite,
-                    lock(Key::Global, Mode::Write, ConfigDuration::Statement),
-                    lock(Key::Table(into), Mode::Write, ConfigDuration::Transaction),
+                    lock(Key::Global, Mode::Write, LockDuration::Statement),
+                    lock(Key::Table(into), Mode::Write, LockDuration::Transaction),
                     Step::Work(takes),
                 ];
                 let commit = if in_transaction { &[][..] } else { &COMMIT };
                 [&write, commit].concat()
             }
-            Statement::Count(table) => vec![lock(Key::Table(table), Mode::Read, ConfigDuration::Transaction)],
+            Statement::Count(table) => vec![lock(Key::Table(table), Mode::Read, LockDuration::Transaction)],
             Statement::Alter(table) => {
-                let table = lock(Key::Table(table), Mode::Exclusive, ConfigDuration::Statement);
+                let table = lock(Key::Table(table), Mode::Exclusive, LockDuration::Statement);
                 [&CHANGE_SCHEMA[..], &[table], &COMMIT].concat()
             }
             Statement::CreateEvent => [&CHANGE_SCHEMA[..], &COMMIT].concat(),
@@ -63,24 +63,24 @@ impl Mysqld {
                 return Err(Refusal::UnknownXid);
             }
             // Neither asks whether the server is read-only.
-            Statement::XaPrepare(_) => vec![lock(Key::Commit, Mode::Write, ConfigDuration::Statement)],
+            Statement::XaPrepare(_) => vec![lock(Key::Commit, Mode::Write, LockDuration::Statement)],
             Statement::XaCommit(_) => vec![
-                lock(Key::Commit, Mode::Write, ConfigDuration::Statement),
+                lock(Key::Commit, Mode::Write, LockDuration::Statement),
                 Step::Acknowledgement,
             ],
             Statement::LockForReading(table) => {
-                vec![lock(Key::Table(table), Mode::KeepFromWriting, ConfigDuration::Tables)]
+                vec![lock(Key::Table(table), Mode::KeepFromWriting, LockDuration::Tables)]
             }
             Statement::LockForWriting(table) => vec![
                 Step::MayWrite,
-                lock(Key::Global, Mode::Write, ConfigDuration::Tables),
-                lock(Key::Table(table), Mode::Exclusive, ConfigDuration::Tables),
+                lock(Key::Global, Mode::Write, LockDuration::Tables),
+                lock(Key::Table(table), Mode::Exclusive, LockDuration::Tables),
             ],
             Statement::FlushAndLock => vec![
-                lock(Key::Global, Mode::KeepFromWriting, ConfigDuration::Tables),
-                lock(Key::Commit, Mode::KeepFromWriting, ConfigDuration::Tables),
+                lock(Key::Global, Mode::KeepFromWriting, LockDuration::Tables),
+                lock(Key::Commit, Mode::KeepFromWriting, LockDuration::Tables),
             ],
-            Statement::LockInstance => vec![lock(Key::Backup, Mode::KeepFromWriting, ConfigDuration::Instance)],
+            Statement::LockInstance => vec![lock(Key::Backup, Mode::KeepFromWriting, LockDuration::Instance)],
             Statement::Set(variable, on) => self.steps_of_set(id, variable, on)?,
             Statement::ResetReplica if self.replication == Replication::Applies => {
                 return Err(Refusal::ReplicationRuns);
@@ -213,7 +213,7 @@ impl Mysqld {
             Some(Step::ReadOnlyIsSet) => {
                 self.variables.read_only = true;
                 self.asks_for_super_read_only = false;
-                self.locks.release(Owner::Session(id), ConfigDuration::Statement);
+                self.locks.release(Owner::Session(id), LockDuration::Statement);
                 None
             }
             Some(Step::Work(_) | Step::Acknowledgement) => None,
@@ -265,10 +265,10 @@ impl Mysqld {
 
     fn answer(&mut self, id: u64, running: &Running, outcome: Outcome) {
         let own = Owner::Session(id);
-        self.locks.release(own, ConfigDuration::Statement);
+        self.locks.release(own, LockDuration::Statement);
         let session = self.sessions.get(&id);
         if session.is_some_and(|session| session.transaction == Transaction::None) {
-            self.locks.release(own, ConfigDuration::Transaction);
+            self.locks.release(own, LockDuration::Transaction);
         }
         if running.client_gone {
             self.end(id);
@@ -317,9 +317,9 @@ impl Mysqld {
             }
             Statement::XaRecover => return Answer::Number(u64::try_from(self.prepared.len()).unwrap_or_default()),
             Statement::LockForReading(_) | Statement::LockForWriting(_) | Statement::FlushAndLock => {}
-            Statement::UnlockTables => self.locks.release(own, ConfigDuration::Tables),
+            Statement::UnlockTables => self.locks.release(own, LockDuration::Tables),
             Statement::LockInstance => {}
-            Statement::UnlockInstance => self.locks.release(own, ConfigDuration::Instance),
+            Statement::UnlockInstance => self.locks.release(own, LockDuration::Instance),
             Statement::ChangeSource | Statement::StopReplica if self.replication == Replication::Applies => {
                 self.replication = Replication::Stopped;
             }
