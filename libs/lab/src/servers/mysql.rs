@@ -161,7 +161,6 @@ table_definition_cache=400
 key_buffer_size=1M
 thread_cache_size=16
 tmp_table_size=1M
-temptable_max_ram=2M
 ";
 
 /// Over the lines above: the defaults of a new server, as the official image starts it, for encrypted connections alone. How replicas apply is as by
