@@ -29,6 +29,8 @@ async fn events_are_shown_and_counted() {
         .as_array()
         .unwrap()
         .iter()
+        // An API server that starts slowly has Events of its own, about its Service.
+        .filter(|event| event["regarding"]["name"] == "orders")
         .map(|event| {
             assert_eq!(event["regarding"]["uid"], group.uid.as_str());
             assert_eq!(event["reportingController"], "bloodraven");

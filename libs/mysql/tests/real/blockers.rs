@@ -75,6 +75,7 @@ async fn locks_of_idle_sessions_are_named() {
         let mut holder = root(&lab, SOURCE).await;
         assert_eq!(session.fence_blockers(SECOND).await.unwrap(), [], "before {lock}");
         holder.query_drop(lock).await.unwrap();
+        is_idle(&lab, &holder).await;
         let found = session.fence_blockers(SECOND).await.unwrap();
         let told: Vec<_> = found
             .iter()
@@ -86,7 +87,19 @@ async fn locks_of_idle_sessions_are_named() {
     // An open transaction holds nothing that a fence would wait for.
     let mut holder = application(&lab, SOURCE).await;
     holder.query_drop("BEGIN; UPDATE t SET n = n + 1").await.unwrap();
+    is_idle(&lab, &holder).await;
     assert_eq!(session.fence_blockers(Duration::ZERO).await.unwrap(), []);
+}
+
+/// Waits until the server lists a session as idle: it lists a statement for a moment after the client has its answer.
+async fn is_idle(lab: &Lab, session: &Conn) {
+    let mut admin = root(lab, SOURCE).await;
+    let query = "SELECT id FROM information_schema.processlist WHERE id = ? AND command = 'Sleep'";
+    eventually("the session is idle", async || {
+        let found: Option<u64> = admin.exec_first(query, (session.id(),)).await.unwrap();
+        found.is_some()
+    })
+    .await;
 }
 
 /// A commit that waits for an acknowledgement that never comes is named as such and refuses the fence within its second; to
