@@ -18,6 +18,8 @@ const SITE: &str = "iad";
 const LOCK_WAIT: Duration = Duration::from_secs(3);
 /// Between two steps of a script.
 const MEANWHILE: Duration = Duration::from_millis(1);
+/// Between the beginnings of two waits on the real server, so that a busy machine too lets the earlier one give up first.
+const APART: Duration = Duration::from_millis(500);
 /// Within that time the real server comes to where the model is.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The configuration of the lab's servers: read-only at boot.
@@ -233,7 +235,13 @@ impl Both {
         if !self.sessions.contains_key(&who) {
             self.connect(who).await;
         }
-        let text = statement.to_string();
+        let (text, id) = (statement.to_string(), self.sessions[&who].id);
+        let mut ahead = self.model.clone();
+        ahead.send(self.now, id, statement);
+        let waits = |other: &Session| self.model.waits(other.id).is_some();
+        if ahead.waits(id).is_some() && self.sessions.values().any(waits) {
+            tokio::time::sleep(APART).await;
+        }
         let session = self.sessions.get_mut(&who).unwrap();
         session.real = Slot::default();
         session.model = None;
