@@ -6,7 +6,7 @@ use bloodraven_types::annotation::DRY_RUN;
 use bloodraven_types::{Outcome, Phase};
 use mysql_async::prelude::Queryable as _;
 
-use crate::support::{RUN, SOON, TestResult, as_root, eventually, follows};
+use crate::support::{RUN, SOON, TestResult, as_root, catch_up, eventually, follows};
 
 /// The programs that log in to MySQL servers.
 const AT_MYSQL: [Program; 5] = [
@@ -30,6 +30,15 @@ async fn succeed(stack: &Stack, target: &str) -> TestResult {
     Ok(())
 }
 
+/// Changes an account at the primary, and waits until each follower has the change: until then it refuses a new password.
+async fn alter_user(stack: &Stack, primary: &str, user: &str, change: &str) -> TestResult {
+    as_root(stack, primary, &[&format!("ALTER USER '{user}'@'%' {change}")]).await?;
+    for node in stack.lab().sites() {
+        catch_up(stack, &node.site, primary).await?;
+    }
+    Ok(())
+}
+
 /// Replaces both accounts' passwords as the manual says: the former ones stay good until every program has the new ones.
 async fn replace_passwords(stack: &Stack, primary: &str) -> TestResult {
     let credentials = stack.lab().credentials();
@@ -38,8 +47,8 @@ async fn replace_passwords(stack: &Stack, primary: &str) -> TestResult {
         (&credentials.replication.user, PasswordFile::Replication),
     ];
     for (user, file) in accounts {
-        let replaced = format!("ALTER USER '{user}'@'%' IDENTIFIED BY '{NEXT}' RETAIN CURRENT PASSWORD");
-        as_root(stack, primary, &[&replaced]).await?;
+        let change = format!("IDENTIFIED BY '{NEXT}' RETAIN CURRENT PASSWORD");
+        alter_user(stack, primary, user, &change).await?;
         stack.replace_password(file, NEXT)?;
     }
     for program in AT_MYSQL {
@@ -53,12 +62,7 @@ async fn replace_passwords(stack: &Stack, primary: &str) -> TestResult {
         .await?;
     }
     for (user, _) in accounts {
-        as_root(
-            stack,
-            primary,
-            &[&format!("ALTER USER '{user}'@'%' DISCARD OLD PASSWORD")],
-        )
-        .await?;
+        alter_user(stack, primary, user, "DISCARD OLD PASSWORD").await?;
     }
     // What is open goes on with the former password; what comes now logs in anew.
     for node in stack.lab().sites() {
