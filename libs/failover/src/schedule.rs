@@ -11,6 +11,9 @@ use bloodraven_types::{Group, SiteName};
 
 use crate::repair;
 
+/// What follows an event's name in `disabled` until the topology manager has tried to switch it on.
+const PENDING: &str = ": is about to be switched on";
+
 /// The primary whose events are to be seen to now; nothing while another run or program owns the sites.
 pub fn due<'a>(group: &'a Group, owner: &str) -> Option<&'a SiteName> {
     let primary = group.status.active_site.as_ref()?;
@@ -41,6 +44,25 @@ pub fn to_enable<'a>(
     here.iter()
         .filter(|event| event.status == EventStatus::DisabledOnReplica && fired(event))
         .collect()
+}
+
+/// What is recorded before the `due` events are switched on at a new primary. That switches them off at the former one, so a record
+/// that still named it would leave them off when the role comes back.
+pub fn intent(primary: &SiteName, due: &[&ScheduledEvent], here: &[ScheduledEvent]) -> EventSchedule {
+    let names = due.iter().map(|event| event.full_name());
+    EventSchedule {
+        site: primary.clone(),
+        enabled: firing(here).into_iter().chain(names.clone()).collect(),
+        disabled: names.map(|name| name + PENDING).collect(),
+    }
+}
+
+/// Of the primary that the record names: the events that its [`intent`] has left to be switched on, and the entries of those that cannot be.
+pub fn resume<'a>(known: &EventSchedule, here: &'a [ScheduledEvent]) -> (Vec<&'a ScheduledEvent>, Vec<String>) {
+    let mut due = to_enable(known, None, here);
+    due.retain(|event| known.disabled.contains(&(event.full_name() + PENDING)));
+    let refused = known.disabled.iter().filter(|entry| !entry.ends_with(PENDING));
+    (due, refused.cloned().collect())
 }
 
 #[cfg(test)]
@@ -76,5 +98,19 @@ mod tests {
         assert_eq!(names(&to_enable(&known, None, &here)), ["tick", "late"]);
         let switched_off_here = [event("tick", Disabled)];
         assert!(to_enable(&known, None, &switched_off_here).is_empty());
+    }
+
+    /// A hand-over that was recorded and not finished goes on with the events that still wait, and with no other. report: B75
+    #[test]
+    fn an_intent_is_resumed() {
+        let here = ["tick", "off"].map(|name| event(name, EventStatus::DisabledOnReplica));
+        let mut known = intent(&"pdx".into(), &[&here[0]], &here);
+        assert_eq!(resume(&known, &here), (vec![&here[0]], vec![]));
+        assert_eq!(
+            resume(&known, &[event("tick", EventStatus::Disabled)]),
+            (vec![], vec![])
+        );
+        known.disabled = vec!["shop.off: refused".to_owned()];
+        assert_eq!(resume(&known, &here), (vec![], known.disabled.clone()));
     }
 }

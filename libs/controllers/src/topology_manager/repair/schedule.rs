@@ -22,33 +22,35 @@ pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
     key: &GroupKey,
     owner: &str,
 ) -> Result<Vec<String>, Blocked> {
-    let group = ctx.store.get(key).await?;
-    let Some(primary) = rule::due(&group, owner) else {
+    let mut group = ctx.store.get(key).await?;
+    let Some(primary) = rule::due(&group, owner).cloned() else {
         return Ok(Vec::new());
     };
-    let address = address(&group, primary)?;
+    let address = address(&group, &primary)?;
     let mut session = ctx.sessions.checked(&address).await?;
     let events = session.scheduled_events().await?;
-    let known = group.status.event_schedule.as_deref();
-    let (mut enabled, mut disabled) = (Vec::new(), Vec::new());
-    match known {
-        Some(known) if known.site != *primary => {
-            let former = events_of(ctx, &group, &known.site).await;
-            let due = rule::to_enable(known, former.as_deref(), &events);
+    let (due, mut disabled) = match group.status.event_schedule.as_deref() {
+        Some(known) if known.site != primary => {
+            let due = rule::to_enable(known, events_of(ctx, &group, &known.site).await.as_deref(), &events);
             if !due.is_empty() {
-                session.take_authority().await?;
-                // A run that has taken the role away since holds the claim, or has another primary on the record.
-                let now = ctx.store.get(key).await?;
-                if rule::due(&now, owner) != Some(primary) {
-                    let moved = format!("\"{primary}\" is not the primary any more, or is being worked on");
-                    return Err(Blocked::Other(moved));
-                }
-                (enabled, disabled) = enable(&mut session, &due).await?;
-                session.release_authority().await?;
+                store(ctx, &group, rule::intent(&primary, &due, &events)).await?;
             }
+            (due, Vec::new())
         }
-        Some(known) => disabled.clone_from(&known.disabled),
-        None => {}
+        Some(known) => rule::resume(known, &events),
+        None => (Vec::new(), Vec::new()),
+    };
+    let mut enabled = Vec::new();
+    if !due.is_empty() {
+        session.take_authority().await?;
+        // A run that has taken the role away since holds the claim, or has another primary on the record.
+        group = ctx.store.get(key).await?;
+        if rule::due(&group, owner) != Some(&primary) {
+            let moved = format!("\"{primary}\" is not the primary any more, or is being worked on");
+            return Err(Blocked::Other(moved));
+        }
+        (enabled, disabled) = enable(&mut session, &due).await?;
+        session.release_authority().await?;
     }
     let firing = rule::firing(&session.scheduled_events().await?);
     let fires = |one: &String| {
@@ -61,11 +63,11 @@ pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
     }
     ctx.sessions.put(session);
     let next = EventSchedule {
-        site: primary.clone(),
+        site: primary,
         enabled: firing,
         disabled,
     };
-    if known != Some(&next) {
+    if group.status.event_schedule.as_deref() != Some(&next) {
         write(ctx, &group, next).await?;
     }
     Ok(enabled)
@@ -97,13 +99,22 @@ async fn write<D: Database, S: GroupStore, C: Clock>(
     let before = group.status.event_schedule.as_deref();
     let news = !next.disabled.is_empty() && before.map(|before| &before.disabled) != Some(&next.disabled);
     let message = format!("events do not fire at \"{}\": {}", next.site, next.disabled.join("; "));
-    let mut status = group.status.clone();
-    status.event_schedule = Some(Box::new(next));
-    ctx.store.write_status(group, &status).await?;
+    store(ctx, group, next).await?;
     if news {
         tracing::warn!(group = %group.key, detail = message, "events are not fired");
         ctx.store.emit(group, EventReason::EventsDisabled, &message).await;
     }
+    Ok(())
+}
+
+async fn store<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    next: EventSchedule,
+) -> Result<(), Blocked> {
+    let mut status = group.status.clone();
+    status.event_schedule = Some(Box::new(next));
+    ctx.store.write_status(group, &status).await?;
     Ok(())
 }
 

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use bloodraven_stack::{Stack, StackOptions};
+use bloodraven_stack::lab::{HttpFault, HttpRule};
+use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_types::Group;
 use mysql_async::prelude::Queryable;
 
 use crate::support::{RUN, TestResult, application, as_root, ask, end, event, eventually, executed, is_active, judge};
@@ -12,10 +14,11 @@ const HANDED_OVER: Duration = Duration::from_secs(20);
 
 /// An event that inserts a row each second goes on at exactly one site through a planned failover there and back: the new primary's rows
 /// come, the former one's end with its fence, and no site gets a transaction of its own. One that was switched off at the primary stays
-/// off, although its replicas show both alike. One that the controllers may not switch on is told of. report: B75
+/// off, although its replicas show both alike. One that the controllers may not switch on is told of. The event also goes on when the
+/// role is back before the record says that it fires at the other site. report: B75
 #[tokio::test(flavor = "multi_thread")]
 async fn events_fire_at_the_primary_alone() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("events").with_sidecars()).await?;
+    let stack = Stack::up(StackOptions::for_test("events").with_sidecars().with_api_faults()).await?;
     let ledger = stack.start_ledger().await?;
     is_active(&stack, "iad").await?;
     let statements = [
@@ -34,28 +37,19 @@ async fn events_fire_at_the_primary_alone() -> TestResult {
         &["CREATE EVENT app.ofroot ON SCHEDULE EVERY 1 HOUR DO DO 0"],
     )
     .await?;
-    eventually("the schedule on the record", HANDED_OVER, async || {
-        let group = stack.record().await?;
-        let schedule = group
-            .status
-            .event_schedule
-            .as_deref()
-            .cloned()
-            .ok_or("no eventSchedule")?;
-        let found = (schedule.site.as_str(), schedule.enabled.as_slice());
-        let wanted: &[String] = &["app.ofroot".to_owned(), "app.tick".to_owned()];
-        Ok((found == ("iad", wanted)).then_some(()))
-    })
-    .await?;
+    is_recorded(&stack, "iad", &["app.ofroot", "app.tick"]).await?;
 
-    for (from, to) in [("iad", "pdx"), ("pdx", "iad")] {
-        fires_at(&stack, from, from).await?;
-        let run = ask(&stack, to).await?;
-        assert_eq!(end(&run).map(|end| end.1), Some(None), "{run:#?}");
-        let before = rows(&stack, to, from).await?;
-        fires_at(&stack, to, to).await?;
-        assert_eq!(rows(&stack, to, from).await?, before, "{from} has fired beside {to}");
-    }
+    fires_at(&stack, "iad").await?;
+    moves(&stack, "iad", "pdx").await?;
+    is_recorded(&stack, "pdx", &["app.tick"]).await?;
+    moves(&stack, "pdx", "iad").await?;
+    is_recorded(&stack, "iad", &["app.ofroot", "app.tick"]).await?;
+
+    let rule = HttpRule::new(HttpFault::Answer(409)).from(Program::TopologyManager.name());
+    let mut unrecorded = stack.api_faults()?.rule(rule.body(r#""enabled":["app.tick"]"#));
+    moves(&stack, "iad", "pdx").await?;
+    unrecorded.reached(1, HANDED_OVER).await?;
+    moves(&stack, "pdx", "iad").await?;
     event(&stack, "EventsDisabled", "app.ofroot").await?;
     let mut root = stack.lab().mysql("iad").await?;
     let off: Option<u64> = root
@@ -86,11 +80,31 @@ async fn events_fire_at_the_primary_alone() -> TestResult {
     Ok(())
 }
 
-/// Waits until two more rows of a site's event have come.
-async fn fires_at(stack: &Stack, primary: &str, site: &str) -> TestResult {
-    let before = rows(stack, primary, site).await?;
+/// Moves the primary role, and waits until the event fires at the new primary alone.
+async fn moves(stack: &Stack, from: &str, to: &str) -> TestResult {
+    let run = ask(stack, to).await?;
+    assert_eq!(end(&run).map(|end| end.1), Some(None), "{run:#?}");
+    let before = rows(stack, to, from).await?;
+    fires_at(stack, to).await?;
+    assert_eq!(rows(stack, to, from).await?, before, "{from} has fired beside {to}");
+    Ok(())
+}
+
+/// Waits until the record says that these events fire at a site.
+async fn is_recorded(stack: &Stack, site: &str, enabled: &[&str]) -> TestResult {
+    let holds = |group: &Group| {
+        let schedule = group.status.event_schedule.as_deref();
+        schedule.is_some_and(|schedule| schedule.site.as_str() == site && schedule.enabled == enabled)
+    };
+    stack.wait_until("the schedule on record", HANDED_OVER, holds).await?;
+    Ok(())
+}
+
+/// Waits until two more rows of the primary's event have come.
+async fn fires_at(stack: &Stack, site: &str) -> TestResult {
+    let before = rows(stack, site, site).await?;
     eventually(&format!("the event at {site}"), HANDED_OVER + RUN, async || {
-        Ok((rows(stack, primary, site).await? >= before + 2).then_some(()))
+        Ok((rows(stack, site, site).await? >= before + 2).then_some(()))
     })
     .await
 }
