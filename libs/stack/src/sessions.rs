@@ -18,6 +18,8 @@ use crate::error::StackError;
 use crate::options::{CACHE_SECRET, StackOptions};
 use crate::stack::Stack;
 
+/// How long a replica may take to have the last sessions.
+const REPLICATION: Duration = Duration::from_secs(5);
 /// Pause between two sessions.
 const PAUSE: Duration = Duration::from_millis(5);
 /// Pause after a failed write.
@@ -108,6 +110,19 @@ impl Stack {
     }
 }
 
+/// How many of these sessions the cache of a site has.
+async fn count_kept(stack: &Stack, site: &str, numbers: &[u64]) -> Result<u64, StackError> {
+    let mut kept = 0;
+    for batch in numbers.chunks(BATCH) {
+        let keys: Vec<String> = batch.iter().map(|number| key(*number)).collect();
+        let words: Vec<&str> = std::iter::once("MGET").chain(keys.iter().map(String::as_str)).collect();
+        let found: Vec<Option<String>> = stack.ask_cache(site, &words).await?;
+        let sound = |(found, number): &(Option<String>, &u64)| *found == Some(number.to_string());
+        kept += found.into_iter().zip(batch).filter(sound).count() as u64;
+    }
+    Ok(kept)
+}
+
 impl SessionWriter {
     /// How many sessions were acknowledged so far.
     #[must_use]
@@ -127,16 +142,11 @@ impl SessionWriter {
             let numbers: Vec<u64> = seen.acknowledged.iter().copied().collect();
             (numbers, seen.failing + still)
         };
-        let mut kept = 0;
-        for batch in numbers.chunks(BATCH) {
-            let keys: Vec<String> = batch.iter().map(|number| key(*number)).collect();
-            let words: Vec<&str> = std::iter::once("MGET").chain(keys.iter().map(String::as_str)).collect();
-            let found: Vec<Option<String>> = stack.ask_cache(site, &words).await?;
-            let sound = found
-                .iter()
-                .zip(batch)
-                .filter(|(found, number)| found.as_deref() == Some(number.to_string().as_str()));
-            kept += sound.count() as u64;
+        let stopped = Instant::now();
+        let mut kept = count_kept(stack, site, &numbers).await?;
+        while kept < numbers.len() as u64 && stopped.elapsed() < REPLICATION {
+            tokio::time::sleep(PAUSE).await;
+            kept = count_kept(stack, site, &numbers).await?;
         }
         Ok(SessionReport {
             acknowledged: numbers.len() as u64,

@@ -125,7 +125,8 @@ async fn a_dragonfly_takes_over_and_its_old_site_is_attached_again() -> TestResu
     );
     assert_eq!(takeovers_asked(&stack, "pdx")?, 1);
     let old = ProcessName::valkey("iad");
-    assert_eq!(stack.lab().process_state(&old)?, ProcessState::Stopped);
+    let ended = async || Ok((stack.lab().process_state(&old)? == ProcessState::Stopped).then_some(()));
+    eventually("the end of the former master", SOON, ended).await?;
     stack.lab().start(&old).await?;
     stack
         .wait_until("the old site following", SOON, |group| {
@@ -216,11 +217,8 @@ async fn a_restarted_promoter_does_not_ask_again() -> TestResult {
         .ask_cache::<()>("iad", &["CONFIG", "SET", "stand-in-takeover-delay-ms", "1500"])
         .await?;
     let asked = stack.annotate("pdx").await?;
-    let started = Instant::now();
-    while takeovers_asked(&stack, "pdx")? == 0 {
-        assert!(started.elapsed() < SOON, "no takeover was asked for");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    let is_asked = async || Ok((takeovers_asked(&stack, "pdx")? > 0).then_some(()));
+    eventually("the takeover", SOON, is_asked).await?;
     stack.restart(Program::DragonflyPromoter).await?;
     let group = stack.wait_for_end(&asked, RUN).await?;
     let run = asked.run(&group).ok_or("no run")?;

@@ -56,17 +56,13 @@ async fn patch_status(stack: &Stack, status: serde_json::Value) -> TestResult {
 }
 
 /// Waits until a deployment may begin, and takes the hold.
-async fn hold_when_stable(stack: &Stack, ttl: &str) -> TestResult {
-    let end = Instant::now() + Duration::from_secs(30);
-    loop {
+async fn hold_when_stable(stack: &Stack) -> TestResult {
+    eventually("a stable group", Duration::from_secs(30), async || {
         let (code, said) = plugin_as(stack, "bloodraven-deployer", &["stability", "orders"]).await?;
-        if code == Some(0) {
-            break;
-        }
-        assert!(Instant::now() < end, "{said}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    let (code, said) = deployer(stack, "hold", &["--ttl", ttl]).await?;
+        (code == Some(0)).then_some(Some(())).ok_or(said.into())
+    })
+    .await?;
+    let (code, said) = deployer(stack, "hold", &["--ttl", "2m"]).await?;
     assert_eq!(code, Some(0), "{said}");
     Ok(())
 }
@@ -189,7 +185,7 @@ async fn requests_outlast_holds_and_floods() -> TestResult {
 /// spec: PF-ADM-07, PF-ADM-09, PF-CLM-01, PF-TOP-07, PF-OBS-07
 async fn a_deferred_run_starts_when_the_way_is_free(stack: &Stack) -> TestResult {
     // Lifted.
-    hold_when_stable(stack, "2m").await?;
+    hold_when_stable(stack).await?;
     let asked = stack.annotate("pdx").await?;
     let limit = Duration::from_secs(20);
     let group = stack
@@ -216,25 +212,20 @@ async fn a_deferred_run_starts_when_the_way_is_free(stack: &Stack) -> TestResult
     assert!(lifted.elapsed() < Duration::from_secs(20), "{:?}", lifted.elapsed());
     assert_eq!(group.status.topology_generation, 1);
 
-    // Not renewed.
-    hold_when_stable(stack, "5s").await?;
-    let held = Instant::now();
+    // Renewed for a short time, and then no more.
+    hold_when_stable(stack).await?;
     let asked = stack.annotate("iad").await?;
     stack
         .wait_until("the deferral", limit, |group| deferred_by_hold(&asked, group))
         .await?;
+    let (code, said) = deployer(stack, "hold", &["--ttl", "5s"]).await?;
+    assert_eq!(code, Some(0), "{said}");
     lease_is_gone(stack, Duration::from_secs(15)).await?;
-    println!("expired {:?} after it was taken for 5s", held.elapsed());
     succeeds(stack, &asked).await?;
 
     // Another claimant.
-    let (code, said) = claimant(
-        stack,
-        &[
-            "claim", "orders", "--kind", "update", "--owner", "upgrader", "--ttl", "3s",
-        ],
-    )
-    .await?;
+    let claim = ["claim", "orders", "--kind", "update", "--owner", "upgrader", "--ttl"];
+    let (code, said) = claimant(stack, &[&claim[..], &["10m"]].concat()).await?;
     assert_eq!(code, Some(0), "{said}");
     let asked = stack.annotate("pdx").await?;
     stack
@@ -245,11 +236,13 @@ async fn a_deferred_run_starts_when_the_way_is_free(stack: &Stack) -> TestResult
         .await?;
     let kind = stack.record().await?.status.claim.and_then(|claim| claim.kind);
     assert_eq!(kind, Some(ClaimKind::Update));
-    // It is not renewed, so it lapses.
+    // It is renewed for a short time and then no more, so it lapses.
+    let (code, said) = claimant(stack, &[&claim[..], &["3s"]].concat()).await?;
+    assert_eq!(code, Some(0), "{said}");
     succeeds(stack, &asked).await?;
 
     // Revoked.
-    hold_when_stable(stack, "2m").await?;
+    hold_when_stable(stack).await?;
     patch_status(stack, serde_json::json!({ "topologyGeneration": 9 })).await?;
     lease_is_gone(stack, Duration::from_secs(15)).await?;
     let (code, said) = deployer(stack, "unhold", &[]).await?;

@@ -74,6 +74,7 @@ async fn asked_for_followed_and_told(stack: &Stack) -> TestResult {
     let (code, said) = plugin(stack, &["promote", "orders", "iad", "--expect", "ord", "--wait"]).await?;
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("NotStarted:UnexpectedActiveSite"), "{said}");
+    request_is_removed(stack).await?;
     Ok(())
 }
 

@@ -141,6 +141,12 @@ pub(crate) async fn as_root(stack: &Stack, site: &str, statements: &[&str]) -> T
     Ok(())
 }
 
+/// Runs statements as `root`, and all of them again when a program has come between two of them.
+pub(crate) async fn until_done(stack: &Stack, site: &str, statements: &[&str]) -> TestResult {
+    let done = async || as_root(stack, site, statements).await.map(Some);
+    eventually(&statements.join("; "), SOON, done).await
+}
+
 async fn is_writable(session: &mut Conn) -> Result<bool, mysql_async::Error> {
     let answer: Option<u8> = session
         .query_first("SELECT @@GLOBAL.read_only = 0 AND @@GLOBAL.super_read_only = 0 AND @@GLOBAL.offline_mode = 0")
@@ -242,16 +248,8 @@ pub(crate) async fn catch_up(stack: &Stack, site: &str, primary: &str) -> TestRe
 pub(crate) async fn set_delay(stack: &Stack, site: &str, seconds: u32) -> TestResult {
     let change = format!("CHANGE REPLICATION SOURCE TO SOURCE_DELAY = {seconds}");
     // Convergence starts a stopped replica again, and may do so between two of these statements.
-    eventually("the delay", SOON, async || {
-        as_root(
-            stack,
-            site,
-            &["STOP REPLICA SQL_THREAD", &change, "START REPLICA SQL_THREAD"],
-        )
-        .await?;
-        Ok(Some(()))
-    })
-    .await
+    let statements = ["STOP REPLICA SQL_THREAD", &change, "START REPLICA SQL_THREAD"];
+    until_done(stack, site, &statements).await
 }
 
 /// Waits until the run that was asked for is in a phase.

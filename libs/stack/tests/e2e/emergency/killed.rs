@@ -68,6 +68,7 @@ async fn what_only_a_copy_has_survives() -> TestResult {
     session.query_drop("STOP REPLICA IO_THREAD").await?;
     let behind = executed(&scene.stack, SECOND).await?;
     scene.stack.wait_for_writes(&scene.ledger, MISSED, FOLLOW).await?;
+    scene.stack.await_followers(FIRST, &[COPY], FOLLOW).await?;
     scene.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
     let kept = executed(&scene.stack, COPY).await?;
     assert!(

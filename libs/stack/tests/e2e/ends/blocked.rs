@@ -108,7 +108,7 @@ async fn assert_unfenced(stack: &Stack, asked: &Asked, watch: Watch) -> TestResu
     Ok(())
 }
 
-/// `root` writes over the source's Unix socket all through a run: no row is acknowledged once the fence was read back, and
+/// `root` writes over the source's Unix socket all through a run: no row that is sent after the fence was read back is acknowledged, and
 /// every row that was acknowledged before is on the target. The session cannot be ended, so the drain ends by its timeout.
 /// report: B21. spec: PF-DRN-01
 #[tokio::test(flavor = "multi_thread")]
@@ -148,7 +148,7 @@ async fn a_privileged_client_gets_no_row_past_the_fence() -> TestResult {
     // The message carries milliseconds.
     assert!(
         last <= fenced.after(Duration::from_millis(1)),
-        "acknowledged at {last:?}, fenced at {fenced:?}"
+        "a row sent at {last:?} was acknowledged, fenced at {fenced:?}"
     );
     let mut target = stack.lab().mysql("pdx").await?;
     written.is_kept_by(&mut target, "privileged").await?;

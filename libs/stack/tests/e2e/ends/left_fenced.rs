@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use bloodraven_stack::{Program, Stack, StackOptions};
-use bloodraven_types::{Outcome, PlannedFailover, Reason, SiteState};
+use bloodraven_types::{Group, Outcome, PlannedFailover, Reason, SiteState};
 
 use crate::support::{
-    TestResult, ask, ask_held_back, counted, end, end_of, event, goes_on, is_active, is_in_state, judge, let_go,
+    SOON, TestResult, ask, ask_held_back, counted, end, end_of, event, goes_on, is_active, is_in_state, judge, let_go,
     mysqld, request_is_removed, writable_sites,
 };
 
@@ -69,21 +69,14 @@ async fn assert_left_fenced(stack: &Stack, run: &PlannedFailover) -> TestResult 
         run.rollback.as_ref().map(|rollback| rollback.reason),
         Some(Reason::SourceLost)
     );
-    for site in ["iad", "pdx"] {
-        let known = stack
-            .record()
-            .await?
-            .status
-            .sites
-            .into_iter()
-            .find(|known| known.name == site);
-        let state = known.map(|known| known.state);
-        assert_ne!(
-            state,
-            Some(SiteState::Writable),
-            "no site was promoted and the source was not opened"
-        );
-    }
+    // The record may still show the source as it was before the fence.
+    let is_writable = |group: &Group, site| {
+        let mut sites = group.status.sites.iter();
+        sites.any(|known| known.name == site && known.state == SiteState::Writable)
+    };
+    let fenced = |group: &Group| !is_writable(group, "iad");
+    let group = stack.wait_until("iad not writable", SOON, fenced).await?;
+    assert!(!is_writable(&group, "pdx"), "no site was promoted");
     event(stack, "PlannedFailoverFailed", "SourceLeftFenced (SourceLost)").await?;
     let id = run.run_id.to_string();
     let retries = stack.logs(Program::Fencer).into_iter().filter(|line| {

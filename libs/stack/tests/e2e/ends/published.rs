@@ -8,8 +8,8 @@ use bloodraven_stack::{Stack, StackOptions};
 use bloodraven_types::{Outcome, StepState, Warning};
 use serde_json::{Value, json};
 
-use crate::ends::succeeded::dns_flips;
-use crate::support::{RUN, SOON, TestResult, ask, end, event, eventually, goes_on, judge, patch_spec};
+use crate::ends::succeeded::dns_flips_are;
+use crate::support::{RUN, TestResult, ask, end, event, eventually, goes_on, judge, patch_spec};
 
 /// How long a repair, or the end of what a group has left behind, may take.
 const REPAIR: Duration = Duration::from_secs(60);
@@ -57,18 +57,7 @@ async fn the_name_server_and_the_nodes_follow_there_and_back() -> TestResult {
     stack.lab().start(&ProcessName::Knot).await?;
     eventually("the repaired record", REPAIR, async || named(&stack, "192.0.2.10")).await?;
     // By the DNSEndpoint at the start, at the name server from then on.
-    let wanted =
-        [("iad", 3), ("pdx", 1)].map(|(site, count)| format!("bloodraven_dns_flips_total{{site=\"{site}\"}} {count}"));
-    // The name server answers with the record before the publisher has heard that it took it.
-    eventually("the count of the repaired record", SOON, async || {
-        let flips = dns_flips(&stack).await?;
-        if flips == wanted {
-            Ok(Some(()))
-        } else {
-            Err(format!("{flips:?}").into())
-        }
-    })
-    .await?;
+    dns_flips_are(&stack, 3, 1).await?;
 
     let report = judge(&stack, ledger).await?;
     assert_eq!(report.period_count, 3, "there and back, and no other writer in between");

@@ -46,15 +46,8 @@ async fn followers_dns_and_tagged_transactions_follow() -> TestResult {
     tagged.goes_on().await?;
     all_follow(&stack, "pdx", ["iad", "ord"]).await?;
     record_names(&stack, "192.0.2.20").await?;
-    let flips = dns_flips(&stack).await?;
-    assert_eq!(
-        flips,
-        [
-            "bloodraven_dns_flips_total{site=\"iad\"} 1",
-            "bloodraven_dns_flips_total{site=\"pdx\"} 1"
-        ],
-        "made for the first site, and moved once"
-    );
+    // Made for the first site, and moved once.
+    dns_flips_are(&stack, 1, 1).await?;
     let written = tagged.stop().await?;
     let mut target = stack.lab().mysql("pdx").await?;
     written.is_kept_by(&mut target, "tagged").await?;
@@ -161,27 +154,20 @@ async fn without_dns(stack: &Stack) -> TestResult {
     set_rules(stack, &json!(rules)).await?;
     may_write_records(stack, "yes").await?;
     record_names(stack, "192.0.2.10").await?;
-    let flips = dns_flips(stack).await?;
-    assert_eq!(
-        flips,
-        [
-            "bloodraven_dns_flips_total{site=\"iad\"} 2",
-            "bloodraven_dns_flips_total{site=\"pdx\"} 1"
-        ],
-        "the record was repaired"
-    );
-    Ok(())
+    dns_flips_are(stack, 2, 1).await
 }
 
-/// The changes of the record, by site.
-pub(crate) async fn dns_flips(stack: &Stack) -> TestResult<Vec<String>> {
-    let metrics = stack.admin(Program::Publisher, "/metrics").await?;
-    let flips = metrics
-        .lines()
-        .filter(|line| line.starts_with("bloodraven_dns_flips_total{"));
-    let mut flips: Vec<String> = flips.map(str::to_owned).collect();
-    flips.sort();
-    Ok(flips)
+/// Waits until the publisher has counted these changes of the record and no others. A record shows before the publisher counts it.
+pub(crate) async fn dns_flips_are(stack: &Stack, iad: u64, pdx: u64) -> TestResult {
+    const FLIPS: &str = "bloodraven_dns_flips_total{";
+    let wanted = [("iad", iad), ("pdx", pdx)].map(|(site, count)| format!("{FLIPS}site=\"{site}\"}} {count}"));
+    eventually(&format!("{wanted:?}"), SOON, async || {
+        let metrics = stack.admin(Program::Publisher, "/metrics").await?;
+        let mut flips: Vec<&str> = metrics.lines().filter(|line| line.starts_with(FLIPS)).collect();
+        flips.sort_unstable();
+        (flips == wanted).then_some(Some(())).ok_or(flips.join(", ").into())
+    })
+    .await
 }
 
 async fn set_rules(stack: &Stack, rules: &Value) -> TestResult {

@@ -18,7 +18,7 @@ const TICK: Duration = Duration::from_millis(5);
 /// What was acknowledged, and what was refused.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Written {
-    /// The acknowledged rows with the time of the acknowledgement.
+    /// The acknowledged rows with the time at which they were sent; the acknowledgement may be read much later.
     pub(crate) acknowledged: Vec<(u64, Timestamp)>,
     /// The refused rows' errors.
     pub(crate) refused: Vec<(Timestamp, String)>,
@@ -98,11 +98,12 @@ async fn write(
         if stopped.try_recv().is_ok() {
             break;
         }
+        let sent = now();
         let outcome = insert(&opts, &mut session, table, first, id).await;
         {
             let mut written = written.lock().unwrap_or_else(PoisonError::into_inner);
             match outcome {
-                Ok(()) => written.acknowledged.push((id, now())),
+                Ok(()) => written.acknowledged.push((id, sent)),
                 Err(error) => written.refused.push((now(), error.to_string())),
             }
         }

@@ -250,17 +250,13 @@ async fn kill_at_once(stack: &Stack, program: Program) -> Result<(), Failure> {
 
 /// The run before may have ended without its stream: there has to be one again for this run to lose.
 async fn await_stream(stack: &Stack) -> Result<(), Failure> {
-    let started = Instant::now();
-    loop {
-        let answer = ask_bus(stack, STREAM_INFO).await?;
-        if answer.as_ref().is_some_and(|answer| !answer.contains("\"error\":")) {
-            return Ok(());
-        }
-        if started.elapsed() > STREAM_BUDGET {
-            return Err(failure(format!("the stream was not made again: {answer:?}")));
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually("a stream", STREAM_BUDGET, async || {
+        let answer = ask_bus(stack, STREAM_INFO).await?.ok_or("no answer")?;
+        (!answer.contains("\"error\":"))
+            .then_some(Some(()))
+            .ok_or(answer.into())
+    })
+    .await
 }
 
 /// Deletes the stream by the bus's own interface, as an administrator's slip does.

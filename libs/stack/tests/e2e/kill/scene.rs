@@ -11,6 +11,8 @@ use bloodraven_stack::{Gate, Program, Stack};
 use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, RunId};
 use mysql_async::prelude::Queryable;
 
+use crate::support::eventually;
+
 /// How long the group may take until the next run can begin.
 const SETTLE_BUDGET: Duration = Duration::from_secs(40);
 /// How long the followers may take to catch up. What a loaded machine applies in a second is nothing that is tested here.
@@ -155,14 +157,9 @@ pub(crate) async fn lose_quorum(stack: &Stack) -> Result<(), Failure> {
     for number in MAJORITY {
         stack.lab().kill(&ProcessName::Nats(number)).await?;
     }
-    let started = Instant::now();
     for program in Program::ALL {
-        while !stack.admin(program, "/readyz").await?.contains("\"ready\":true") {
-            if started.elapsed() > RECONNECT_BUDGET {
-                return Err(failure(format!("{program} did not find the last server of the bus")));
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let is_ready = async || Ok(stack.admin(program, "/readyz").await?.find("\"ready\":true"));
+        eventually(&format!("{program} at the last server"), RECONNECT_BUDGET, is_ready).await?;
     }
     Ok(())
 }

@@ -9,6 +9,8 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use tokio::task::JoinHandle;
 
+use crate::support::eventually;
+
 /// Between two writes: how exactly the end of the writes is known.
 const EVERY: Duration = Duration::from_millis(10);
 
@@ -79,19 +81,16 @@ impl Writer {
     /// Waits until a write is acknowledged.
     pub(crate) async fn writes_again(&self, limit: Duration) {
         let began = Instant::now();
-        loop {
-            let is_newer = self
+        let is_newer = async || {
+            Ok(self
                 .acknowledged
                 .lock()
                 .unwrap()
                 .last()
-                .is_some_and(|last| *last > began);
-            if is_newer {
-                return;
-            }
-            assert!(began.elapsed() < limit, "no write is acknowledged within {limit:?}");
-            tokio::time::sleep(EVERY).await;
-        }
+                .filter(|last| **last > began)
+                .map(drop))
+        };
+        eventually("a write", limit, is_newer).await.unwrap();
     }
 }
 

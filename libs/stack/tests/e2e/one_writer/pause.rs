@@ -10,6 +10,7 @@ use bloodraven_types::words::ConvergenceState;
 use crate::one_writer::scene::{
     FIRST, PATIENCE, SECOND, TestResult, UNNOTICED, as_root, lossless_within, mysqld, play, play_on,
 };
+use crate::support::until_done;
 
 /// How long it stands still.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -48,19 +49,19 @@ async fn a_pause_within_the_lease_costs_no_more_than_itself() -> TestResult {
     .await?;
     let name = "a follower's replication stops with error 1050";
     let stack = play_on(name, stack, lossless_within(UNNOTICED), async |scene| {
-        let (create, unlogged) = (
-            "CREATE TABLE app.own (id BIGINT PRIMARY KEY)",
-            "SET SESSION sql_log_bin = 0",
-        );
+        let unlogged = "SET SESSION sql_log_bin = 0";
+        let create = "CREATE TABLE IF NOT EXISTS app.own (id BIGINT PRIMARY KEY)";
         let (open, shut) = ("SET GLOBAL super_read_only = OFF", "SET GLOBAL super_read_only = ON");
-        as_root(&scene.stack, SECOND, &[unlogged, open, create, shut]).await?;
-        as_root(&scene.stack, FIRST, &[create]).await?;
+        // The sidecar fences a follower that it finds open.
+        until_done(&scene.stack, SECOND, &[unlogged, open, create, shut]).await?;
+        as_root(&scene.stack, FIRST, &["CREATE TABLE app.own (id BIGINT PRIMARY KEY)"]).await?;
         scene
             .stack
             .wait_until("the error told", PATIENCE, tells_the_error)
             .await?;
         error_stays(&scene.stack).await?;
-        as_root(&scene.stack, SECOND, &[unlogged, open, "DROP TABLE app.own", shut]).await?;
+        let remove = "DROP TABLE IF EXISTS app.own";
+        until_done(&scene.stack, SECOND, &[unlogged, open, remove, shut]).await?;
         let follows = |group: &Group| {
             let known = group.status.sites.iter().find(|known| known.name == SECOND);
             known.is_some_and(|known| known.source_convergence_state == Some(ConvergenceState::Converged))

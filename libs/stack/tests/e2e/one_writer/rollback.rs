@@ -24,7 +24,8 @@ async fn a_rollback_that_outlasts_the_guard() -> TestResult {
     let stack = play(name, options("rollback"), emergency(), async |scene| {
         let stack = &scene.stack;
         make_big_table(stack).await?;
-        let statement = "UPDATE app.big SET n = n + 1, text = REVERSE(text)";
+        // It stays at a row past `CHANGED`, so that it is still under way when the guard comes.
+        let statement = "UPDATE app.big SET n = n + 1 + IF(n = 200000, SLEEP(60), 0), text = REVERSE(text)";
         let write = at_work(stack, FIRST, statement).await?;
         let mut root = stack.lab().mysql(FIRST).await?;
         eventually("the changed rows", PATIENCE, async || {
@@ -39,7 +40,8 @@ async fn a_rollback_that_outlasts_the_guard() -> TestResult {
         stack.kill_sidecar(FIRST).await?;
         eventually("the guard's fence", PATIENCE, async || {
             let flags = "SELECT @@GLOBAL.read_only AND @@GLOBAL.super_read_only";
-            let fenced: Option<bool> = root.query_first(flags).await?;
+            // The guard ends every session when its fence is held up.
+            let fenced: Option<bool> = stack.lab().mysql(FIRST).await?.query_first(flags).await?;
             Ok((fenced == Some(true)).then_some(()))
         })
         .await?;

@@ -172,8 +172,8 @@ pub(crate) async fn at_work(
 ) -> TestResult<JoinHandle<Result<(), mysql_async::Error>>> {
     let mut session = application(stack, site).await?;
     let text = statement.to_owned();
-    let work = tokio::spawn(async move { session.query_drop(text).await });
     let mut root = stack.lab().mysql(site).await?;
+    let work = tokio::spawn(async move { session.query_drop(text).await });
     eventually("the statement at work", PATIENCE, async || {
         let query = "SELECT COUNT(*) FROM information_schema.processlist WHERE info = ?";
         let found: Option<u64> = root.exec_first(query, (statement,)).await?;

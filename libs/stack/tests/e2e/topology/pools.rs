@@ -9,7 +9,7 @@ use bloodraven_types::{Outcome, Warning};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error, Opts, OptsBuilder};
 
-use crate::support::{RUN, TestResult, as_root, ask, end, end_of, is_active};
+use crate::support::{RUN, TestResult, as_root, ask, end, end_of, eventually, is_active};
 
 /// How many connections a pool keeps.
 const POOLED: usize = 25;
@@ -53,19 +53,12 @@ impl Pool {
             assert!(answer.is_err(), "connection {number} is still open");
         }
         let service = through_the_service(stack, &self.direct);
-        let written = loop {
-            if let Ok(mut fresh) = Conn::new(service.clone()).await
-                && fresh
-                    .query_drop("INSERT INTO app.pooled (site) VALUES ('new')")
-                    .await
-                    .is_ok()
-            {
-                break moved.elapsed();
-            }
-            assert!(moved.elapsed() < WRITES_AGAIN, "no write for {:?}", moved.elapsed());
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        };
-        println!("a pool writes again {written:?} after the end of the run");
+        eventually("a write", WRITES_AGAIN.saturating_sub(moved.elapsed()), async || {
+            let insert = "INSERT INTO app.pooled (site) VALUES ('new')";
+            Ok(Some(Conn::new(service.clone()).await?.query_drop(insert).await?))
+        })
+        .await?;
+        println!("a pool writes again {:?} after the end of the run", moved.elapsed());
         Ok(())
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bloodraven_stack::{Stack, StackOptions};
 use serde_json::{Value, json};
 
-use crate::support::{RUN, SOON, TestResult, as_root, ask, end, eventually, is_active, set_delay};
+use crate::support::{RUN, SOON, TestResult, ask, end, eventually, is_active, set_delay, until_done};
 
 /// Replicas are labelled for readers once they are known to follow the primary closely, and the primary is not. A replica that
 /// falls further behind than readers may find it loses the label and gets it back once it has caught up; one that turns out to
@@ -30,10 +30,11 @@ async fn readers_are_sent_to_close_followers_only() -> TestResult {
 
     let slip = [
         "SET GLOBAL super_read_only = OFF",
-        "CREATE DATABASE slip",
+        "CREATE DATABASE IF NOT EXISTS slip",
         "SET GLOBAL super_read_only = ON",
     ];
-    as_root(&stack, "ord", &slip).await?;
+    // The topology manager fences a follower that it finds open.
+    until_done(&stack, "ord", &slip).await?;
     are_read_from(&stack, &["iad"]).await?;
     drop(ledger);
     stack.down().await?;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use bloodraven_stack::{Program, Stack, StackOptions};
 use bloodraven_types::StepState;
 
-use crate::support::{TestResult, events, eventually, goes_on, is_active, judge, mysqld, writable_sites};
+use crate::support::{SOON, TestResult, events, eventually, goes_on, is_active, judge, mysqld, writable_sites};
 
 /// How long a sidecar's death may take to show as a fence.
 const GUARD: Duration = Duration::from_secs(12);
@@ -60,6 +60,8 @@ async fn writes_go_on_when_the_primary_is_soon_back() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("soon-back").with_sidecars()).await?;
     let ledger = stack.start_ledger().await?;
     is_active(&stack, "iad").await?;
+    // A follower that is promoted has to have the ledger's table.
+    stack.await_followers("iad", &["pdx"], SOON).await?;
     stack.lab().kill(&mysqld("iad")).await?;
     let killed = Instant::now();
     stack.lab().start(&mysqld("iad")).await?;

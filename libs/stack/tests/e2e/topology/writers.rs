@@ -9,7 +9,7 @@ use mysql_async::prelude::Queryable as _;
 
 use crate::support::{
     RUN, SOON, TestResult, as_root, ask, ask_held_back, end, end_of, event, eventually, follows, goes_on, is_active,
-    judge, let_go, writable_sites,
+    judge, let_go, until_done, writable_sites,
 };
 
 /// As an administrator opens a server by hand.
@@ -125,10 +125,6 @@ async fn fences(stack: &Stack, cause: &str, site: &str, count: u64) -> TestResul
 /// An administrator takes `iad` out of replication, opens it, and perhaps writes to it.
 async fn opened_by_hand(stack: &Stack, writes: &[&str]) -> TestResult {
     // The topology manager starts a stopped replica again, also between the two statements: the reset is then refused.
-    eventually("the end of replication", SOON, async || {
-        as_root(stack, "iad", &["STOP REPLICA", "RESET REPLICA ALL"]).await?;
-        Ok(Some(()))
-    })
-    .await?;
+    until_done(stack, "iad", &["STOP REPLICA", "RESET REPLICA ALL"]).await?;
     as_root(stack, "iad", &[&OPEN, writes].concat()).await
 }
