@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod on_real_servers {
     use std::collections::BTreeSet;
+    use std::fmt::Debug;
     use std::path::{Path, PathBuf};
     use std::process::{Command, Stdio};
     use std::time::{Duration, Instant};
@@ -69,6 +70,9 @@ mod on_real_servers {
             let endpoints = sites.iter().map(|site| self.endpoint(site)).collect();
             let options = Options {
                 tick: Duration::from_millis(5),
+                // A server that stalls on a loaded machine is not to count as frozen.
+                connect_timeout: Duration::from_secs(5),
+                statement_timeout: Duration::from_secs(5),
                 ..Options::new(endpoints, user, SecretString::from(self.password()))
             };
             Ledger::start(&options, self.store()).unwrap()
@@ -98,21 +102,22 @@ mod on_real_servers {
             root.disconnect().await.unwrap();
         }
 
+        /// Makes a replica writable once it has what its source has now.
+        async fn promote(&self, replica: &str, source: &str) {
+            let mut source = self.lab.mysql(source).await.unwrap();
+            let mut replica = self.lab.mysql(replica).await.unwrap();
+            let executed: Option<String> = source.query_first("SELECT @@GLOBAL.gtid_executed").await.unwrap();
+            let wait = replica.exec_first("SELECT WAIT_FOR_EXECUTED_GTID_SET(?, 30)", (executed,));
+            assert_eq!(wait.await.unwrap(), Some(0), "the replica did not catch up");
+            for statement in ["STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only = OFF"] {
+                replica.query_drop(statement).await.unwrap();
+            }
+        }
+
         /// Moves the primary role from one site to the other, in the order of a planned move.
         async fn move_primary(&self, from: &str, to: &str) {
-            let mut source = self.lab.mysql(from).await.unwrap();
-            let mut target = self.lab.mysql(to).await.unwrap();
-            source.query_drop("SET GLOBAL super_read_only = ON").await.unwrap();
-            let fenced: String = source
-                .query_first("SELECT @@GLOBAL.gtid_executed")
-                .await
-                .unwrap()
-                .unwrap();
-            let wait = target.exec_first("SELECT WAIT_FOR_EXECUTED_GTID_SET(?, 30)", (fenced,));
-            assert_eq!(wait.await.unwrap(), Some(0), "the target did not catch up");
-            for statement in ["STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only = OFF"] {
-                target.query_drop(statement).await.unwrap();
-            }
+            self.execute(from, &["SET GLOBAL super_read_only = ON"]).await;
+            self.promote(to, from).await;
             let account = self.lab.mysql_account(MysqlAccount::Replication);
             let address = self.lab.site(to).unwrap().address();
             let change = format!(
@@ -123,35 +128,31 @@ mod on_real_servers {
                 account.user,
                 account.password
             );
-            source.query_drop(change).await.unwrap();
-            source.query_drop("START REPLICA").await.unwrap();
+            self.execute(from, &[&change, "START REPLICA"]).await;
+        }
+    }
+
+    /// Waits until what `look` finds is as wanted.
+    async fn until<T: Debug>(what: &str, look: impl Fn() -> T, wanted: impl Fn(&T) -> bool) {
+        let deadline = Instant::now() + PATIENCE;
+        while let Some(found) = Some(look()).filter(|found| !wanted(found)) {
+            assert!(Instant::now() < deadline, "waited for {what}, found {found:?}");
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
     async fn more_acknowledged(running: &Running, more: u64) {
         let wanted = running.acknowledged() + more;
-        let deadline = Instant::now() + PATIENCE;
-        while running.acknowledged() < wanted {
-            assert!(
-                Instant::now() < deadline,
-                "{:?}, {wanted} acknowledged were wanted",
-                running.counts()
-            );
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        until("more writes", || running.counts(), |_| running.acknowledged() >= wanted).await;
     }
 
-    async fn more_refused(running: &Running, more: u64) {
-        let wanted = running.counts().refused + more;
-        let deadline = Instant::now() + PATIENCE;
-        while running.counts().refused < wanted {
-            assert!(
-                Instant::now() < deadline,
-                "{:?}, {wanted} refused were wanted",
-                running.counts()
-            );
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+    /// In how many sessions each writer had a write acknowledged; nothing when a new session came between two reads of the store.
+    fn sessions(store: &Path) -> Option<[usize; 4]> {
+        let (history, _) = load(store).ok()?;
+        Some([0, 1, 2, 3].map(WriterNumber).map(|writer| {
+            let writes = history.acknowledged.iter().filter(|write| write.writer == writer);
+            writes.map(|write| write.session).collect::<BTreeSet<_>>().len()
+        }))
     }
 
     fn errors(report: &Report, code: &str) -> u64 {
@@ -183,7 +184,8 @@ mod on_real_servers {
         let killed = Instant::now();
         scene.lab.kill(&ProcessName::mysql("iad")).await.unwrap();
         scene.lab.start(&ProcessName::mysql("iad")).await.unwrap();
-        more_refused(&running, 4).await;
+        let refused = running.counts().refused + 4;
+        until("4 refusals", || running.counts(), |now| now.refused >= refused).await;
         scene.execute("iad", &["SET GLOBAL read_only = OFF"]).await;
         more_acknowledged(&running, 200).await;
         let away = killed.elapsed();
@@ -216,32 +218,18 @@ mod on_real_servers {
     async fn a_frozen_primary_leaves_writes_of_unknown_outcome() {
         let scene = Scene::up("ledger-freeze", &["iad"]).await;
         let running = scene.write(&["iad"]);
-        more_acknowledged(&running, 100).await;
+        let have = async |wanted| until("sessions", || sessions(&scene.store()), |now| *now == Some(wanted)).await;
+        have([1; 4]).await;
         scene.lab.pause(&ProcessName::mysql("iad")).await.unwrap();
-        let deadline = Instant::now() + PATIENCE;
-        while running.counts().unknown < 4 {
-            assert!(
-                Instant::now() < deadline,
-                "{:?}, 4 unknown were wanted",
-                running.counts()
-            );
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        until("4 unknown outcomes", || running.counts(), |now| now.unknown >= 4).await;
         scene.lab.resume(&ProcessName::mysql("iad")).await.unwrap();
-        more_acknowledged(&running, 100).await;
+        have([2; 4]).await;
         assert!(running.restart_writer(WriterNumber(2)) && !running.restart_writer(WriterNumber(4)));
+        have([2, 2, 3, 2]).await;
         more_acknowledged(&running, 100).await;
         running.stop().await.unwrap();
 
-        let (history, _) = load(&scene.store()).unwrap();
-        let sessions = |writer| {
-            let writes = history
-                .acknowledged
-                .iter()
-                .filter(|write| write.writer == WriterNumber(writer));
-            writes.map(|write| write.session).collect::<BTreeSet<_>>().len()
-        };
-        assert_eq!((0..4).map(sessions).collect::<Vec<_>>(), [2, 2, 3, 2]);
+        assert_eq!(sessions(&scene.store()), Some([2, 2, 3, 2]));
         let report = scene.report(&["iad"]).await;
         assert!(report.is_clean(), "{:?}", report.reasons);
         assert_eq!(errors(&report, "statement-timeout"), 4);
@@ -287,17 +275,13 @@ mod on_real_servers {
         let scene = Scene::up("ledger-split", &["iad", "pdx"]).await;
         let held = scene.write(&["iad"]);
         more_acknowledged(&held, 200).await;
-        scene
-            .execute(
-                "pdx",
-                &["STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only = OFF"],
-            )
-            .await;
+        scene.promote("pdx", "iad").await;
         let fresh = scene.write(&["pdx"]);
         more_acknowledged(&fresh, 100).await;
         more_acknowledged(&held, 300).await;
-        fresh.stop().await.unwrap();
-        more_acknowledged(&held, 300).await;
+        // The old primary has to pass the survivor's highest id, or none of its writes is gone.
+        let taken = fresh.stop().await.unwrap().acknowledged;
+        more_acknowledged(&held, taken + 300).await;
         held.stop().await.unwrap();
 
         let report = scene.report(&["pdx"]).await;
@@ -350,15 +334,7 @@ mod on_real_servers {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        let deadline = Instant::now() + PATIENCE;
-        while recorded(&store) < 200 {
-            assert!(
-                Instant::now() < deadline,
-                "the ledger has recorded {} writes",
-                recorded(&store)
-            );
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        until("200 writes on record", || recorded(&store), |now| *now >= 200).await;
         child.kill().unwrap();
         child.wait().unwrap();
 

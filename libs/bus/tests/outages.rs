@@ -4,6 +4,7 @@
 
 mod common;
 
+use std::io::Error;
 use std::time::Duration;
 
 use bloodraven_bus::{Connection, Inbox, InboxOptions, STREAM, read_run};
@@ -15,9 +16,15 @@ use bloodraven_types::fact::Lagging;
 use common::{command, connection, options, run_of, speaker, until, until_consumer, until_ok};
 use tokio::time::{Instant, timeout};
 
-async fn kept(connection: &Connection, group: &str) -> Vec<Message> {
+/// What the stream has of a group, once that is `at_least` messages: the server that answers may still be catching up.
+async fn kept(connection: &Connection, group: &str, at_least: usize) -> Vec<Message> {
     let group = run_of(group, 1).group;
-    until_ok("the stream is read", || read_run(connection, &group, None)).await
+    until_ok("the stream is read", || async {
+        let read = read_run(connection, &group, None).await.map_err(Error::other)?;
+        let few = Error::other(format!("{} messages", read.len()));
+        (read.len() >= at_least).then_some(read).ok_or(few)
+    })
+    .await
 }
 
 /// The stream, and with it every consumer, is deleted under running binaries: what is said meanwhile is heard at once,
@@ -50,7 +57,7 @@ async fn a_deleted_stream_comes_back() {
     again.done();
     assert!(bus.settled_within(common::PATIENCE).await);
     until_consumer(&connection, "wiped").await;
-    let left = kept(&connection, "orders").await;
+    let left = kept(&connection, "orders", 1).await;
     assert_eq!(left.iter().map(|message| message.attempt).collect::<Vec<_>>(), [6]);
     assert!(
         timeout(Duration::from_secs(1), inbox.next()).await.is_err(),
@@ -122,7 +129,7 @@ async fn no_program_waits_for_a_stream_without_leader() {
         lab.start(other).await.unwrap();
     }
     assert!(bus.settled_within(common::PATIENCE).await);
-    let run = kept(&connection, "orders").await;
+    let run = kept(&connection, "orders", 20).await;
     assert_eq!(run.len(), 20);
     assert!(
         timeout(Duration::from_secs(1), inbox.next()).await.is_err(),
@@ -195,11 +202,11 @@ async fn what_the_run_has_left_behind_is_not_repeated() {
     bus.give(&run_of("orders", 2), 1, command()).await.unwrap();
     until_ok("the stream is made", || bloodraven_bus::ensure_stream(&connection)).await;
     assert!(bus.settled_within(common::PATIENCE).await);
-    let revisions: Vec<_> = kept(&connection, "orders")
+    let revisions: Vec<_> = kept(&connection, "orders", 1)
         .await
         .iter()
         .map(|message| message.about.revision.get())
         .collect();
     assert_eq!(revisions, [2]);
-    assert_eq!(kept(&connection, "carts").await.len(), 1);
+    assert_eq!(kept(&connection, "carts", 1).await.len(), 1);
 }

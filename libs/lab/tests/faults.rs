@@ -16,6 +16,7 @@ use kube::{Client, Config};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
+/// For what gets no answer.
 const SHORT: Duration = Duration::from_millis(300);
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -91,12 +92,12 @@ impl Scene {
         Self { notes, proxy, client }
     }
 
-    /// Puts something; the answer, or nothing when none came within [`SHORT`].
-    async fn put(&self) -> Option<Result<String, kube::Error>> {
+    /// Puts something; the answer, or nothing when none came within the limit.
+    async fn put(&self, limit: Duration) -> Option<Result<String, kube::Error>> {
         let request = Request::put("/groups/orders/status?x=1")
             .body(b"phase".to_vec())
             .unwrap();
-        tokio::time::timeout(SHORT, self.client.request_text(request))
+        tokio::time::timeout(limit, self.client.request_text(request))
             .await
             .ok()
     }
@@ -107,7 +108,7 @@ impl Scene {
 #[tokio::test]
 async fn requests_are_lost_late_and_answered_as_the_rules_say() {
     let scene = Scene::set().await;
-    let said = scene.put().await.unwrap().unwrap();
+    let said = scene.put(LIMIT).await.unwrap().unwrap();
     assert_eq!(said, "PUT /groups/orders/status?x=1 Bearer t0ken phase");
 
     let own = |fault| {
@@ -116,45 +117,45 @@ async fn requests_are_lost_late_and_answered_as_the_rules_say() {
             .rule(HttpRule::new(fault).from("writer").method("PUT").body("phase").times(1))
     };
     let mut rule = own(HttpFault::CutRequest);
-    assert!(scene.put().await.unwrap().is_err());
-    rule.reached(1, SHORT).await.unwrap();
+    assert!(scene.put(LIMIT).await.unwrap().is_err());
+    rule.reached(1, LIMIT).await.unwrap();
     assert!(rule.reached(2, Duration::from_millis(10)).await.is_err());
     assert_eq!(scene.notes.taken(), 1, "a cut request does not arrive");
 
     let rule = own(HttpFault::CutReply);
-    assert!(scene.put().await.unwrap().is_err());
+    assert!(scene.put(LIMIT).await.unwrap().is_err());
     assert_eq!((scene.notes.taken(), rule.hits()), (2, 1), "only the reply is cut");
 
     let _rule = own(HttpFault::DropRequest);
-    assert!(scene.put().await.is_none());
+    assert!(scene.put(SHORT).await.is_none());
     assert_eq!(scene.notes.taken(), 2);
 
     let _rule = own(HttpFault::DropReply);
-    assert!(scene.put().await.is_none());
-    assert_eq!(scene.notes.taken(), 3);
+    assert!(scene.put(SHORT).await.is_none());
+    scene.notes.await_taken(3).await;
 
     let _rule = own(HttpFault::LateCommit(SHORT));
-    assert!(scene.put().await.unwrap().is_err());
+    assert!(scene.put(LIMIT).await.unwrap().is_err());
     assert_eq!(scene.notes.taken(), 3, "it commits after the client has looked");
     scene.notes.await_taken(4).await;
 
     let _rule = own(HttpFault::Delay(2 * SHORT));
-    assert!(scene.put().await.is_none());
+    assert!(scene.put(SHORT).await.is_none());
     assert_eq!(scene.notes.taken(), 4);
     scene.notes.await_taken(5).await;
 
     let _rule = own(HttpFault::LateReply(SHORT / 3));
     let started = Instant::now();
-    assert!(scene.put().await.unwrap().is_ok());
+    assert!(scene.put(LIMIT).await.unwrap().is_ok());
     assert!(started.elapsed() >= SHORT / 3);
 
     let _rule = own(HttpFault::Answer(422));
-    let Some(Err(kube::Error::Api(status))) = scene.put().await else {
+    let Some(Err(kube::Error::Api(status))) = scene.put(LIMIT).await else {
         panic!("a refusal was to be answered")
     };
     assert_eq!((status.code, status.reason.as_str()), (422, "Invalid"));
     assert_eq!(scene.notes.taken(), 6);
-    assert!(scene.put().await.unwrap().is_ok(), "every rule is used up");
+    assert!(scene.put(LIMIT).await.unwrap().is_ok(), "every rule is used up");
 }
 
 /// Cutting ends what is open, a request under way included, and the next request finds a new connection.
@@ -162,12 +163,12 @@ async fn requests_are_lost_late_and_answered_as_the_rules_say() {
 async fn open_connections_are_cut() {
     let scene = Scene::set().await;
     let mut rule = scene.proxy.rule(HttpRule::new(HttpFault::DropReply).times(1));
-    let (said, ()) = tokio::join!(scene.put(), async {
+    let (said, ()) = tokio::join!(scene.put(LIMIT), async {
         rule.reached(1, LIMIT).await.unwrap();
         scene.proxy.cut();
     });
     assert!(said.unwrap().is_err());
-    assert!(scene.put().await.unwrap().is_ok());
+    assert!(scene.put(LIMIT).await.unwrap().is_ok());
 }
 
 /// A server that says everything back.
@@ -185,15 +186,15 @@ async fn echo() -> SocketAddr {
     address
 }
 
-/// Says something and gives what comes back, or nothing when nothing does within [`SHORT`].
-async fn said_back(stream: &mut TcpStream, text: &str) -> Option<std::io::Result<String>> {
+/// Says something and gives what comes back, or nothing when nothing does within the limit.
+async fn said_back(stream: &mut TcpStream, text: &str, limit: Duration) -> Option<std::io::Result<String>> {
     let mut answer = vec![0; text.len()];
     let talk = async {
         stream.write_all(text.as_bytes()).await?;
         stream.read_exact(&mut answer).await?;
         Ok(String::from_utf8(answer).unwrap())
     };
-    tokio::time::timeout(SHORT, talk).await.ok()
+    tokio::time::timeout(limit, talk).await.ok()
 }
 
 /// Bytes pass, come late, and stay away in either direction until the hole is gone, none lost; connections end in good
@@ -202,17 +203,17 @@ async fn said_back(stream: &mut TcpStream, text: &str) -> Option<std::io::Result
 async fn a_connection_is_delayed_withheld_ended_and_reset() {
     let proxy = TcpFaultProxy::start(echo().await).await.unwrap();
     let mut stream = TcpStream::connect(proxy.address()).await.unwrap();
-    assert_eq!(said_back(&mut stream, "one").await.unwrap().unwrap(), "one");
+    assert_eq!(said_back(&mut stream, "one", LIMIT).await.unwrap().unwrap(), "one");
 
     proxy.set(Direction::ToClient, TcpFault::Delay(SHORT / 3));
     let started = Instant::now();
-    assert_eq!(said_back(&mut stream, "two").await.unwrap().unwrap(), "two");
+    assert_eq!(said_back(&mut stream, "two", LIMIT).await.unwrap().unwrap(), "two");
     assert!(started.elapsed() >= SHORT / 3);
 
     for direction in [Direction::ToServer, Direction::ToClient] {
         proxy.heal();
         proxy.set(direction, TcpFault::BlackHole);
-        assert!(said_back(&mut stream, "three").await.is_none(), "{direction:?}");
+        assert!(said_back(&mut stream, "three", SHORT).await.is_none(), "{direction:?}");
         proxy.heal();
         let mut late = [0; 5];
         tokio::time::timeout(LIMIT, stream.read_exact(&mut late))
@@ -227,7 +228,7 @@ async fn a_connection_is_delayed_withheld_ended_and_reset() {
     assert_eq!(end.unwrap(), 0, "a cut connection ends in good order");
 
     let mut stream = TcpStream::connect(proxy.address()).await.unwrap();
-    assert_eq!(said_back(&mut stream, "four").await.unwrap().unwrap(), "four");
+    assert_eq!(said_back(&mut stream, "four", LIMIT).await.unwrap().unwrap(), "four");
     proxy.reset();
     let end = tokio::time::timeout(LIMIT, stream.read(&mut [0; 1])).await.unwrap();
     assert_eq!(end.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);

@@ -197,6 +197,7 @@ async fn silence_is_not_absence() -> TestResult {
 async fn a_server_is_attached_and_set_free() -> TestResult {
     let caches = Caches::up("vk-attach", Valkey).await?;
     caches.write_keys("iad", 5).await?;
+    caches.sees("ord", "all keys", |seen| seen.keys == Some(5)).await?;
     caches.cache.lead(&caches.address("ord")).await?;
     let seen = caches.cache.observe(&caches.address("ord")).await?;
     assert!(seen.is_master());

@@ -1,6 +1,7 @@
 //! Node taints on a real API server.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use bloodraven_kubernetes::KubernetesTaints;
 use bloodraven_ports::{GroupStore, NodeTaints, TaintAction, TaintOutcome};
@@ -42,6 +43,15 @@ async fn tainting(hint: &str) -> (Cluster, Group, KubernetesTaints) {
         .unwrap();
     let taints = KubernetesTaints::new(cluster.client("bloodraven-publisher").await);
     (cluster, group, taints)
+}
+
+/// Grants [`RIGHTS`], and waits until the API server's authorizer has heard of them.
+async fn grant_rights(cluster: &Cluster, taints: &KubernetesTaints) {
+    cluster.kubectl(&["create"], Some(RIGHTS)).unwrap();
+    let deadline = Instant::now() + Duration::from_secs(20);
+    while let Err(refusal) = taints.tainting_groups().await {
+        assert!(Instant::now() < deadline, "{refusal}");
+    }
 }
 
 /// Which nodes are read-only for the group, when this site is the primary.
@@ -90,7 +100,7 @@ async fn the_taint_moves_with_the_primary() {
     const OURS: &str = "shipstream.io/db-readonly-orders";
     const FOREIGN: &str = "example.com/gpu";
     let (cluster, group, taints) = tainting("taints").await;
-    cluster.kubectl(&["create"], Some(RIGHTS)).unwrap();
+    grant_rights(&cluster, &taints).await;
     let of = |east: &[&str], west: &[&str]| -> BTreeMap<String, Vec<String>> {
         let nodes: [(&str, &[&str]); 4] = [("east", east), ("west", west), ("both", &[]), ("elsewhere", &[FOREIGN])];
         let owned = |keys: &[&str]| keys.iter().map(|key| (*key).to_owned()).collect();
@@ -154,7 +164,7 @@ async fn the_taint_moves_with_the_primary() {
 #[tokio::test]
 async fn the_taint_goes_with_its_group() {
     let (cluster, group, taints) = tainting("taints-end").await;
-    cluster.kubectl(&["create"], Some(RIGHTS)).unwrap();
+    grant_rights(&cluster, &taints).await;
     let mut twin = group.clone();
     twin.key = GroupKey::new("other", "orders");
     for tainting in [&group, &twin] {
@@ -183,7 +193,7 @@ async fn the_taint_goes_with_its_group() {
 #[tokio::test]
 async fn taints_of_others_survive_a_race() {
     let (cluster, group, taints) = tainting("taints-race").await;
-    cluster.kubectl(&["create"], Some(RIGHTS)).unwrap();
+    grant_rights(&cluster, &taints).await;
     let others = |number: usize| {
         let mut other = group.clone();
         other.key = GroupKey::new("default", format!("orders-{number}"));

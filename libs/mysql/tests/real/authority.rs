@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_lab::{TcpFault, TcpFaultProxy};
-use bloodraven_mysql::{MysqlDatabase, MysqlOptions};
+use bloodraven_mysql::MysqlDatabase;
 use bloodraven_ports::{Database as _, DatabaseError, DatabaseSession as _, ServerAddress};
 use mysql_async::prelude::Queryable as _;
 use tokio::time::Instant;
@@ -53,17 +53,12 @@ async fn an_opening_that_comes_late_opens_nothing() {
     let direct = address(&lab, SOURCE);
     let server = format!("{}:{}", direct.host, direct.port).parse().unwrap();
     let link = TcpFaultProxy::start(server).await.unwrap();
-    let options = MysqlOptions {
-        statement_timeout: Duration::from_millis(500),
-        connect_timeout: Duration::from_millis(500),
-        ..options(&lab)
-    };
     let through = ServerAddress {
         host: link.address().ip().to_string(),
         port: link.address().port(),
         ..direct
     };
-    let mut session = MysqlDatabase::new(options).open(&through).await.unwrap();
+    let mut session = MysqlDatabase::new(options(&lab)).open(&through).await.unwrap();
     session.set_super_read_only().await.unwrap();
     session.observe().await.unwrap();
     session.open_for_writes().await.unwrap();

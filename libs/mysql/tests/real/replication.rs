@@ -220,6 +220,10 @@ async fn half_a_transaction(name: &str, is_lonely: bool) {
     on_replica.stop_receiver().await.unwrap();
     assert!(on_replica.waits_for_rest().await.unwrap());
     if is_lonely {
+        // One that still reads what has come is left alone.
+        let waiting = "SELECT id FROM information_schema.processlist WHERE state LIKE '%has read all relay log%'";
+        let waits = async || watcher.query_first::<u64, _>(waiting).await.unwrap().is_some();
+        eventually("the applier has read all", waits).await;
         on_replica.end_waiting_appliers().await.unwrap();
     } else {
         lab.start(&ProcessName::mysql(SOURCE)).await.unwrap();

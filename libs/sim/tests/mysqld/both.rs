@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bloodraven_lab::{Lab, LabOptions, MysqlAccount, ProcessName, SiteOptions, SiteRole};
-use bloodraven_sim::mysqld::{Answer, Mysqld, Outcome, Refusal, Statement, Variables};
+use bloodraven_sim::mysqld::{Answer, Mysqld, Outcome, Refusal, Statement, Variables, Waits};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error, Row};
 use tokio::task::JoinHandle;
@@ -238,8 +238,9 @@ impl Both {
         let (text, id) = (statement.to_string(), self.sessions[&who].id);
         let mut ahead = self.model.clone();
         ahead.send(self.now, id, statement);
-        let waits = |other: &Session| self.model.waits(other.id).is_some();
-        if ahead.waits(id).is_some() && self.sessions.values().any(waits) {
+        // A statement that works has no timeout, and the pause would use up the time that a script gives it.
+        let waits = |model: &Mysqld, id| model.waits(id).is_some_and(|waits| waits != Waits::Works);
+        if waits(&ahead, id) && self.sessions.values().any(|other| waits(&self.model, other.id)) {
             tokio::time::sleep(APART).await;
         }
         let session = self.sessions.get_mut(&who).unwrap();
