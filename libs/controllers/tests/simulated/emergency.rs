@@ -59,9 +59,8 @@ fn lose(world: &World, site: &str) {
     });
 }
 
-/// The primary's sidecar ends and stays away, so that the guard fences a server which goes on to answer. A failover a moment before is no
-/// obstacle.
-async fn lose_sidecar(world: &World) {
+/// The record says that a failover has made the source the primary a moment ago.
+fn has_just_failed_over(world: &World) {
     let time = world.wall_clock();
     world.state().edit(|group| {
         group.status.last_failover = Some(FailoverRecord {
@@ -70,6 +69,12 @@ async fn lose_sidecar(world: &World) {
             promotion_gtid_executed: None,
         });
     });
+}
+
+/// The primary's sidecar ends and stays away, so that the guard fences a server which goes on to answer. A failover a moment before is no
+/// obstacle.
+async fn lose_sidecar(world: &World) {
+    has_just_failed_over(world);
     world.state().remove_process("sidecar-iad", FOR_GOOD);
     wait_for(world, 60, |_| writer(world).is_none()).await;
 }
@@ -143,14 +148,7 @@ fn a_group_without_a_writer_gets_one() {
 fn an_emergency_of_a_group_that_was_never_opened_ends() {
     let world = leased(5);
     lose(&world, SOURCE);
-    let time = world.wall_clock();
-    world.state().edit(|group| {
-        group.status.last_failover = Some(FailoverRecord {
-            time,
-            target: SiteName::new(SOURCE),
-            promotion_gtid_executed: None,
-        });
-    });
+    has_just_failed_over(&world);
     play_repaired(&world, async {
         world.time.sleep(5 * SECOND).await;
         let group = world.group();
@@ -197,14 +195,7 @@ fn a_primary_that_never_had_a_lease_is_opened_again() {
     for seed in 0..5 {
         let world = leased(seed);
         world.state().change(SOURCE, |server| server.restart(Duration::ZERO));
-        let time = world.wall_clock();
-        world.state().edit(|group| {
-            group.status.last_failover = Some(FailoverRecord {
-                time,
-                target: SiteName::new(SOURCE),
-                promotion_gtid_executed: None,
-            });
-        });
+        has_just_failed_over(&world);
         let held = play_repaired(&world, async {
             wait_for(&world, 15, |_| writer(&world).is_some()).await;
             // Longer than a lease that is not renewed.
@@ -231,14 +222,7 @@ fn a_primary_that_hangs_in_the_cooldown_is_replaced() {
         play(&world, async {
             lease(&world).await;
             world.time.sleep(12 * SECOND).await;
-            let time = world.wall_clock();
-            world.state().edit(|group| {
-                group.status.last_failover = Some(FailoverRecord {
-                    time,
-                    target: SiteName::new(SOURCE),
-                    promotion_gtid_executed: None,
-                });
-            });
+            has_just_failed_over(&world);
             world.state().change(SOURCE, |server| server.frozen = true);
             world.time.sleep(SECOND).await;
             // Two leases, the debounce, and what any emergency takes.

@@ -64,21 +64,8 @@ pub(crate) struct Hold {
 impl KillPoint {
     /// What is appended to the target in the annotation.
     const fn parameters(self) -> &'static str {
-        match self {
-            Self::RollingBack | Self::Unfenced => ":maxLagWait=1s",
-            Self::Asking
-            | Self::Admitting
-            | Self::Fencing
-            | Self::Fenced
-            | Self::Draining
-            | Self::WaitingForLag
-            | Self::Promoting
-            | Self::Opened
-            | Self::Recorded
-            | Self::Publishing
-            | Self::Ended
-            | Self::Restoring => "",
-        }
+        let times_out = matches!(self, Self::RollingBack | Self::Unfenced);
+        if times_out { ":maxLagWait=1s" } else { "" }
     }
 
     /// How a run that is disturbed at this moment has to end: as if it had not been.
