@@ -59,10 +59,12 @@ pub fn intent(primary: &SiteName, due: &[&ScheduledEvent], here: &[ScheduledEven
 
 /// Of the primary that the record names: the events that its [`intent`] has left to be switched on, and the entries of those that cannot be.
 pub fn resume<'a>(known: &EventSchedule, here: &'a [ScheduledEvent]) -> (Vec<&'a ScheduledEvent>, Vec<String>) {
-    let mut due = to_enable(known, None, here);
-    due.retain(|event| known.disabled.contains(&(event.full_name() + PENDING)));
+    let stopped = here
+        .iter()
+        .filter(|event| event.status == EventStatus::DisabledOnReplica);
+    let due = stopped.filter(|event| known.disabled.contains(&(event.full_name() + PENDING)));
     let refused = known.disabled.iter().filter(|entry| !entry.ends_with(PENDING));
-    (due, refused.cloned().collect())
+    (due.collect(), refused.cloned().collect())
 }
 
 #[cfg(test)]

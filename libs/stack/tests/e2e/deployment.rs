@@ -46,7 +46,7 @@ async fn lease(stack: &Stack) -> TestResult<String> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-async fn patch_status(stack: &Stack, status: serde_json::Value) -> TestResult {
+pub(crate) async fn patch_status(stack: &Stack, status: serde_json::Value) -> TestResult {
     let client = stack.lab().kube_client("admin").await?;
     let resource = ApiResource::erase::<bloodraven_crd::MysqlFailoverGroup>(&());
     let api: Api<DynamicObject> = Api::namespaced_with(client, "default", &resource);

@@ -33,7 +33,9 @@ pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
         Some(known) if known.site != primary => {
             let due = rule::to_enable(known, events_of(ctx, &group, &known.site).await.as_deref(), &events);
             if !due.is_empty() {
-                store(ctx, &group, rule::intent(&primary, &due, &events)).await?;
+                // A silent former primary has taken so long that the record has changed since.
+                let now = still_primary(ctx, key, owner, &primary).await?;
+                store(ctx, &now, rule::intent(&primary, &due, &events)).await?;
             }
             (due, Vec::new())
         }
@@ -43,12 +45,7 @@ pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
     let mut enabled = Vec::new();
     if !due.is_empty() {
         session.take_authority().await?;
-        // A run that has taken the role away since holds the claim, or has another primary on the record.
-        group = ctx.store.get(key).await?;
-        if rule::due(&group, owner) != Some(&primary) {
-            let moved = format!("\"{primary}\" is not the primary any more, or is being worked on");
-            return Err(Blocked::Other(moved));
-        }
+        group = still_primary(ctx, key, owner, &primary).await?;
         (enabled, disabled) = enable(&mut session, &due).await?;
         session.release_authority().await?;
     }
@@ -71,6 +68,21 @@ pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
         write(ctx, &group, next).await?;
     }
     Ok(enabled)
+}
+
+/// The group as it is now. A run that has taken the role away since holds the claim, or has another primary on the record.
+async fn still_primary<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    key: &GroupKey,
+    owner: &str,
+    primary: &SiteName,
+) -> Result<Group, Blocked> {
+    let group = ctx.store.get(key).await?;
+    if rule::due(&group, owner) == Some(primary) {
+        return Ok(group);
+    }
+    let moved = format!("\"{primary}\" is not the primary any more, or is being worked on");
+    Err(Blocked::Other(moved))
 }
 
 /// What was switched on, and what was not with the reason.

@@ -6,7 +6,9 @@ use bloodraven_stack::lab::{HttpFault, HttpRule};
 use bloodraven_stack::{Program, Stack, StackOptions};
 use bloodraven_types::Group;
 use mysql_async::prelude::Queryable;
+use serde_json::json;
 
+use crate::deployment::patch_status;
 use crate::support::{RUN, TestResult, application, as_root, ask, end, event, eventually, executed, is_active, judge};
 
 /// How long the events may stand still after a promotion.
@@ -15,7 +17,7 @@ const HANDED_OVER: Duration = Duration::from_secs(20);
 /// An event that inserts a row each second goes on at exactly one site through a planned failover there and back: the new primary's rows
 /// come, the former one's end with its fence, and no site gets a transaction of its own. One that was switched off at the primary stays
 /// off, although its replicas show both alike. One that the controllers may not switch on is told of. The event also goes on when the
-/// role is back before the record says that it fires at the other site. report: B75
+/// role is back before the record says that it fires at the other site, and after a hand-over that was recorded and cut short. report: B75
 #[tokio::test(flavor = "multi_thread")]
 async fn events_fire_at_the_primary_alone() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("events").with_sidecars().with_api_faults()).await?;
@@ -26,11 +28,7 @@ async fn events_fire_at_the_primary_alone() -> TestResult {
         "CREATE EVENT app.tick ON SCHEDULE EVERY 1 SECOND DO INSERT INTO app.ticks (server, event) VALUES (@@server_id, 'tick')",
         "CREATE EVENT app.off ON SCHEDULE EVERY 1 SECOND DISABLE DO INSERT INTO app.ticks (server, event) VALUES (@@server_id, 'off')",
     ];
-    let mut application = application(&stack, "iad").await?;
-    for statement in statements {
-        application.query_drop(statement).await?;
-    }
-    application.disconnect().await?;
+    as_application(&stack, &statements).await?;
     as_root(
         &stack,
         "iad",
@@ -50,6 +48,12 @@ async fn events_fire_at_the_primary_alone() -> TestResult {
     moves(&stack, "iad", "pdx").await?;
     unrecorded.reached(1, HANDED_OVER).await?;
     moves(&stack, "pdx", "iad").await?;
+
+    as_application(&stack, &["ALTER EVENT app.tick DISABLE ON REPLICA"]).await?;
+    let intent = json!({ "site": "iad", "disabled": ["app.tick: is about to be switched on"] });
+    patch_status(&stack, json!({ "eventSchedule": intent })).await?;
+    fires_at(&stack, "iad").await?;
+
     event(&stack, "EventsDisabled", "app.ofroot").await?;
     let mut root = stack.lab().mysql("iad").await?;
     let off: Option<u64> = root
@@ -78,6 +82,15 @@ async fn events_fire_at_the_primary_alone() -> TestResult {
     judge(&stack, ledger).await?;
     stack.down().await?;
     Ok(())
+}
+
+/// Runs statements at `iad` as the application, which makes it the definer of an event.
+async fn as_application(stack: &Stack, statements: &[&str]) -> TestResult {
+    let mut session = application(stack, "iad").await?;
+    for statement in statements {
+        session.query_drop(*statement).await?;
+    }
+    Ok(session.disconnect().await?)
 }
 
 /// Moves the primary role, and waits until the event fires at the new primary alone.
