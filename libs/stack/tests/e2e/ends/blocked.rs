@@ -58,20 +58,23 @@ async fn what_would_hold_a_fence_up_is_waited_for_in_admission() -> TestResult {
 
     let mut updating = Conn::new(stack.lab().mysql_opts("pdx", MysqlAccount::App)?).await?;
     let id = updating.id();
-    let update = tokio::spawn(async move { updating.query_drop("UPDATE app.held SET slept = 2 + SLEEP(8)").await });
-    // A statement counts as long after a second.
+    // The update lasts until this session ends.
     let mut root = stack.lab().mysql("pdx").await?;
+    root.query_drop("DO GET_LOCK('update', 0)").await?;
+    let statement = "UPDATE app.held SET slept = 2 + GET_LOCK('update', 120)";
+    let update = tokio::spawn(async move { updating.query_drop(statement).await });
+    // A statement counts as long after a second.
     eventually("the update being a long one", SOON, async || {
         let query =
             format!("SELECT 1 FROM performance_schema.processlist WHERE id = {id} AND command = 'Query' AND time >= 2");
         Ok(root.query_first::<u8, _>(query).await?)
     })
     .await?;
-    root.disconnect().await?;
     let watch = Watch::start(&stack, "pdx")?;
     let asked = stack.annotate("iad").await?;
     waits_for(&stack, &asked, &format!("session {id} of app: UPDATE")).await?;
     assert_unfenced(&stack, &asked, watch).await?;
+    root.disconnect().await?;
     update.await??;
     let run = end_of(&stack, &asked, Duration::from_secs(20)).await?;
     assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
