@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bloodraven_stack::lab::{MysqlAccount, ProcessName, ProcessState};
 use bloodraven_stack::ledger_report::Report;
-use bloodraven_stack::{Asked, Held, Program, RunningLedger, Stack, Stop};
+use bloodraven_stack::{Asked, Held, LogLine, Program, RunningLedger, Stack, Stop};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason, SiteState, Timestamp};
 use mysql_async::prelude::Queryable;
@@ -361,6 +361,11 @@ pub(crate) async fn patch_spec(stack: &Stack, spec: &Value) -> TestResult {
         ])
         .await?;
     Ok(())
+}
+
+/// Whether the NATS client tells of a server that died during its login, as one may when a test kills several in a row.
+pub(crate) fn is_a_cut_login(line: &LogLine) -> bool {
+    ["connection closed unexpectedly", "expected INFO, got nothing"].contains(&line.message.as_str())
 }
 
 /// The name of a site's MySQL process.

@@ -8,6 +8,7 @@ use bloodraven_stack::{Stack, StackOptions};
 use serde_json::json;
 
 use crate::emergency::scene::{COPY, FIRST, SECOND, Scene, TestResult, one_writer, outage_within, tell};
+use crate::support::eventually;
 
 /// What the outage of the database may be, whatever becomes of the cache.
 const BOUND: Duration = Duration::from_secs(6);
@@ -25,11 +26,8 @@ async fn the_cache_follows_the_new_primary() -> TestResult {
     scene.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
     let run = scene.promoted().await?;
     let began = Instant::now();
-    while scene.stack.cache_target() != new {
-        let status = scene.stack.record().await?.status.dragonfly;
-        assert!(began.elapsed() < FOLLOW, "{status:#?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let follows = async || Ok((scene.stack.cache_target() == new).then_some(()));
+    eventually("the cache at the new primary", FOLLOW, follows).await?;
     println!("the cache followed {:?} after the emergency's end", began.elapsed());
     let (stack, report) = scene.judged(SECOND, &[COPY]).await?;
     tell("mysqld SIGKILL beside a cache", &run, &report);

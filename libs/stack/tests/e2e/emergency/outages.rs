@@ -9,7 +9,7 @@ use crate::emergency::scene::{
     COPY, FIRST, SECOND, Scene, TestResult, is_writable, lost_no_more_than_diverged, one_writer, outage_within, tell,
 };
 use crate::emergency::sidecars;
-use crate::support::{events, eventually};
+use crate::support::{events, eventually, is_a_cut_login};
 
 /// How long it is away.
 const AWAY: Duration = Duration::from_secs(60);
@@ -75,7 +75,7 @@ async fn an_emergency_without_the_bus_says_what_it_waits_for() -> TestResult {
     );
     stack.lab().start(&ProcessName::mysql(FIRST)).await?;
     lost_no_more_than_diverged(&stack, &report, FIRST, SECOND).await?;
-    stack.down().await?;
+    stack.down_where(is_a_cut_login).await?;
     Ok(())
 }
 

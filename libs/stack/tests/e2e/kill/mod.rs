@@ -139,7 +139,7 @@ async fn play(cells: Vec<Cell>) -> Result<(), Failure> {
     let report = stack.judge(ledger).await?;
     cell::print_table(&played, &report);
     assert!(report.is_clean(), "{:?}", report.reasons);
-    stack.down().await?;
+    stack.down_where(crate::support::is_a_cut_login).await?;
     Ok(())
 }
 

@@ -1,9 +1,9 @@
 //! What an administrator does to a server by hand: the one that held the lease last is opened, another one is not.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::{FIRST, LEASE, holds, is_fenced, is_released, lease, stays, up};
-use crate::support::as_root;
+use crate::support::{as_root, eventually};
 
 const OPEN: &str = "SET GLOBAL super_read_only = OFF, GLOBAL read_only = OFF";
 
@@ -24,10 +24,7 @@ async fn the_former_holder_stays_open() {
     assert!(holder.is_some_and(|holder| holder.starts_with("iad/")));
 
     as_root(&stack, "pdx", &[OPEN]).await.unwrap();
-    let opened = Instant::now();
-    while !is_fenced(&stack, "pdx").await.0 {
-        assert!(opened.elapsed() < Duration::from_secs(5), "two sites take writes");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let fenced = async || Ok(is_fenced(&stack, "pdx").await.0.then_some(()));
+    eventually("a fence", Duration::from_secs(5), fenced).await.unwrap();
     stack.down().await.unwrap();
 }
