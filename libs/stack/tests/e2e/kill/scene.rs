@@ -157,9 +157,11 @@ pub(crate) async fn lose_quorum(stack: &Stack) -> Result<(), Failure> {
     for number in MAJORITY {
         stack.lab().kill(&ProcessName::Nats(number)).await?;
     }
+    let started = Instant::now();
     for program in Program::ALL {
+        let left = RECONNECT_BUDGET.saturating_sub(started.elapsed());
         let is_ready = async || Ok(stack.admin(program, "/readyz").await?.find("\"ready\":true"));
-        eventually(&format!("{program} at the last server"), RECONNECT_BUDGET, is_ready).await?;
+        eventually(&format!("{program} at the last server"), left, is_ready).await?;
     }
     Ok(())
 }
