@@ -338,6 +338,10 @@ impl Lab {
             self.launch(name)?;
             self.await_ready(name).await?;
         }
+        if names.len() == 1 {
+            // A single server holds no election.
+            return Ok(());
+        }
         try_join_all(self.state.nats.iter().map(async |node| {
             let spec = self.spec(&ProcessName::Nats(node.number))?;
             let started = Instant::now();

@@ -57,7 +57,10 @@ pub use bloodraven_install::{
     faketime_library, install, kubectl, valkey_client,
 };
 pub use error::LabError;
-pub use faults::{CallerProxy, Direction, HttpFault, HttpFaultProxy, HttpRule, RuleHandle, TcpFault, TcpFaultProxy};
+pub use faults::{
+    CallerProxy, Direction, FaultNetwork, HttpFault, HttpFaultProxy, HttpRule, LinkFault, LinkHandle, LinkRule,
+    RuleHandle, TcpFault, TcpFaultProxy,
+};
 pub use files::{random_hex, write_private};
 pub use http::get as http_get;
 pub use lab::Lab;

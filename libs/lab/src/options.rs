@@ -66,6 +66,8 @@ pub struct LabOptions {
     pub mysql: bool,
     /// Starts a three-server NATS cluster with JetStream and `sync_interval: always`.
     pub nats: bool,
+    /// Starts one NATS server instead of the cluster, which saves CPU time where the bus is not under test.
+    pub single_nats: bool,
     /// The users of NATS, as the `authorization` block of a server's configuration, in place of the controllers' account. Each variable that
     /// is named in it gets a random password: [`crate::Credentials::nats_users`].
     pub nats_authorization: Option<String>,
@@ -116,6 +118,7 @@ impl Default for LabOptions {
             name: "default".to_owned(),
             mysql: true,
             nats: true,
+            single_nats: false,
             nats_authorization: None,
             kube: true,
             valkey: false,

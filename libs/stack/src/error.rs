@@ -108,6 +108,9 @@ pub enum StackError {
     /// The stack has no lines that could be cut.
     #[error("the stack was made without StackOptions::with_lines")]
     NoLines,
+    /// The stack has no network that could be cut or delayed.
+    #[error("the stack was made without StackOptions::with_network")]
+    NoNetwork,
     /// The stack has no relays before its servers.
     #[error("the stack was made without StackOptions::with_gates")]
     NoGate,

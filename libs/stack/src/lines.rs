@@ -146,7 +146,7 @@ async fn peers(lab: &Lab, caller: &str) -> Result<BTreeMap<String, CallerProxy>,
 }
 
 /// The lab has made the site a replica of the first one's own address.
-async fn re_point(lab: &Lab, site: &str, source: SocketAddr) -> Result<(), StackError> {
+pub(crate) async fn re_point(lab: &Lab, site: &str, source: SocketAddr) -> Result<(), StackError> {
     let mut session = lab.mysql(site).await?;
     let change = format!(
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{}', SOURCE_PORT = {}",

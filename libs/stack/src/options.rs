@@ -30,6 +30,8 @@ pub struct StackOptions {
     pub sidecar_ports: BTreeMap<String, u16>,
     /// Whether all but the applications reach the first site by lines that can be cut.
     pub lines: bool,
+    /// Whether every site is reached through a [`Network`](crate::Network). Not to be combined with `lines`.
+    pub network: bool,
     /// Whether the first site's sidecar and the controllers have wall clocks of their own.
     pub clocks: bool,
     /// The programs to start; a program named twice runs twice.
@@ -144,6 +146,13 @@ impl StackOptions {
         self
     }
 
+    /// Puts relays in front of every site, so that any site can be cut off or slowed down.
+    #[must_use]
+    pub const fn with_network(mut self) -> Self {
+        self.network = true;
+        self
+    }
+
     /// Gives the first site's sidecar a wall clock of its own, and the controllers another one.
     #[must_use]
     pub const fn with_clocks(mut self) -> Self {
@@ -178,6 +187,7 @@ impl StackOptions {
             addresses: BTreeMap::new(),
             sidecar_ports: BTreeMap::new(),
             lines: false,
+            network: false,
             clocks: false,
             programs: Program::ALL.to_vec(),
             sidecars: false,

@@ -193,6 +193,9 @@ impl Stack {
     /// Where a site's sidecar finds the API server.
     fn sidecar_kubeconfig(&self, site: &str) -> Result<PathBuf, StackError> {
         let original = self.lab.kubeconfig(Program::Sidecar.name())?;
+        if let Some(network) = &self.network {
+            return network.kubeconfig(&self.lab, &original, &self.dir);
+        }
         match self.lines.as_ref().filter(|lines| lines.site() == site) {
             Some(lines) => lines.kubeconfig(&self.lab, &original, &self.dir),
             None => Ok(original),

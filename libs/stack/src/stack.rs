@@ -18,6 +18,7 @@ use crate::gate::Gate;
 use crate::group::GroupObject;
 use crate::lines::Lines;
 use crate::logs::LogLine;
+use crate::network::Network;
 use crate::options::StackOptions;
 use crate::process::{Plan, Process};
 use crate::program::Program;
@@ -47,6 +48,7 @@ pub struct Stack {
     proxy: ServiceProxy,
     api_faults: Option<HttpFaultProxy>,
     pub(crate) lines: Option<Lines>,
+    pub(crate) network: Option<Network>,
     cache_proxy: Option<ServiceProxy>,
     /// By site.
     gates: BTreeMap<String, Gate>,
@@ -98,6 +100,7 @@ impl Stack {
         lab.create_pods(&options.namespace, &options.group).await?;
         let cache_proxy = sessions::prepare(&lab, &options).await?;
         let lines = Lines::lay(&lab, &mut options).await?;
+        let network = Network::start(&lab, &mut options).await?;
         let gates = open_gates(&lab, &mut options).await?;
         let group = GroupObject::create(lab.kube_client("admin").await?, &lab, &options).await?;
         let proxy = lab.service_proxy(&options.namespace, &options.group, "primary").await?;
@@ -116,6 +119,7 @@ impl Stack {
             proxy,
             api_faults,
             lines,
+            network,
             cache_proxy,
             gates,
             bus,
@@ -202,6 +206,14 @@ impl Stack {
     /// When the stack was made without them.
     pub fn lines(&self) -> Result<&Lines, StackError> {
         self.lines.as_ref().ok_or(StackError::NoLines)
+    }
+
+    /// The links of all sites.
+    ///
+    /// # Errors
+    /// When the stack was made without [`StackOptions::with_network`].
+    pub fn network(&self) -> Result<&Network, StackError> {
+        self.network.as_ref().ok_or(StackError::NoNetwork)
     }
 
     /// The relay before a site's administrative port.

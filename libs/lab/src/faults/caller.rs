@@ -108,7 +108,7 @@ async fn relay(mut client: TcpStream, from: SocketAddr, ways: Routes) {
 }
 
 /// Whether the connection between two ports of this machine belongs to a process with this text in its command line.
-fn is_from(caller: &str, from: u16, to: u16) -> bool {
+pub(super) fn is_from(caller: &str, from: u16, to: u16) -> bool {
     let Some(inode) = socket(from, to) else { return false };
     let link = format!("socket:[{inode}]");
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();

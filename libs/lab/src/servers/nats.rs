@@ -7,6 +7,7 @@ use crate::error::LabError;
 use crate::files;
 use crate::http;
 use crate::install::nats_server;
+use crate::options::LabOptions;
 use crate::ports::PortPlan;
 use crate::process::{ProcessName, ProcessSpec};
 use crate::state::{Credentials, NatsNode};
@@ -22,14 +23,15 @@ const LOGIN_TIMEOUT: &str = "authorization { timeout: 60,";
 /// Plans all servers of the cluster and writes their configuration.
 pub(crate) fn plan(
     lab_dir: &Path,
-    lab_name: &str,
+    options: &LabOptions,
     users: (&Credentials, Option<&str>),
     ports: &mut PortPlan,
 ) -> Result<Vec<(NatsNode, ProcessSpec)>, LabError> {
     let program = nats_server()?;
     let host = IpAddr::V4(Ipv4Addr::LOCALHOST);
     let mut nodes = Vec::new();
-    for number in 1..=SERVERS {
+    let servers = if options.single_nats { 1 } else { SERVERS };
+    for number in 1..=servers {
         let name = ProcessName::Nats(number);
         nodes.push(NatsNode {
             number,
@@ -50,7 +52,7 @@ pub(crate) fn plan(
         let dir = lab_dir.join(name.to_string());
         files::create_private_dir(&dir).map_err(|source| LabError::io("create", &dir, source))?;
         let config = dir.join(CONFIG_FILE);
-        let text = configuration(&node, lab_name, &dir, &routes) + &accounts(users);
+        let text = configuration(&node, &options.name, &dir, &routes) + &accounts(users);
         files::write_private(&config, text.as_bytes())?;
         let listening = [
             ("client".to_owned(), node.address()),
@@ -96,15 +98,21 @@ pub(crate) async fn has_meta_leader(node: &NatsNode) -> bool {
 }
 
 fn configuration(node: &NatsNode, lab_name: &str, dir: &Path, routes: &[String]) -> String {
-    format!(
+    let server = format!(
         "server_name: n{number}\nlisten: {client}\nhttp: {monitoring}\nlog_file: \"{log}\"\n\
-         jetstream {{ store_dir: \"{store}\", max_mem: 64MB, max_file: 1GB, sync_interval: always }}\n\
-         cluster {{ name: \"{lab_name}\", listen: {host}:{cluster_port}, no_advertise: true, routes: [ {routes} ] }}\n",
+         jetstream {{ store_dir: \"{store}\", max_mem: 64MB, max_file: 1GB, sync_interval: always }}\n",
         number = node.number,
         client = node.address(),
         monitoring = node.monitoring_address(),
         log = node.log.display(),
         store = dir.join("jetstream").display(),
+    );
+    // JetStream in a cluster of one would wait forever for a second server.
+    if routes.len() == 1 {
+        return server;
+    }
+    format!(
+        "{server}cluster {{ name: \"{lab_name}\", listen: {host}:{cluster_port}, no_advertise: true, routes: [ {routes} ] }}\n",
         host = node.host,
         cluster_port = node.cluster_port,
         routes = routes.join(", "),
