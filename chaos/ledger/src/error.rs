@@ -72,7 +72,10 @@ pub enum LedgerError {
         source: mysql_async::Error,
     },
     /// A server took too long for a statement of the ledger's own.
-    #[error("{server} did not finish {action} within {seconds} s")]
+    #[error(
+        "{server} did not finish {action} within {seconds} s; if the server is up, check SHOW PROCESSLIST there for a lock, or for a commit \
+         that waits for a semi-sync ACK"
+    )]
     Deadline {
         /// The server's name or endpoint.
         server: String,

@@ -76,6 +76,7 @@ pub use load::load;
 pub use options::{Endpoint, Options, TableName};
 pub use report::{
     DamagedWrite, ErrorCount, Period, Presence, Report, ServerReport, SurvivorReport, WriterReport, report,
+    report_within,
 };
 pub use running::{Counts, Ledger, Running};
-pub use table::{SurvivingRow, SurvivingTable, Survivor, connect, prepare, read};
+pub use table::{DEFAULT_TIMEOUT, SurvivingRow, SurvivingTable, Survivor, connect, prepare, prepare_within, read};

@@ -8,7 +8,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::Context;
-use bloodraven_ledger::{Endpoint, Ledger, LedgerError, Options, Survivor, WriterNumber, connect, prepare, report};
+use bloodraven_ledger::{
+    Endpoint, Ledger, LedgerError, Options, Survivor, WriterNumber, prepare_within, report_within,
+};
 use clap::{Args, Parser, Subcommand};
 use secrecy::SecretString;
 use tokio::signal::unix::{SignalKind, signal};
@@ -86,6 +88,9 @@ struct WriteArguments {
     /// Make the database and the table first.
     #[arg(long)]
     prepare: bool,
+    /// How long each step of --prepare may take.
+    #[arg(long, default_value = "30s", value_parser = timeout)]
+    timeout: Duration,
 }
 
 #[derive(Debug, Args)]
@@ -101,6 +106,9 @@ struct ReportArguments {
     /// Also write the report to this file.
     #[arg(long)]
     json: Option<PathBuf>,
+    /// How long each step at a survivor may take: connecting, catching up with the first survivor, reading the table.
+    #[arg(long, default_value = "30s", value_parser = timeout)]
+    timeout: Duration,
 }
 
 #[derive(Debug, Clone)]
@@ -190,7 +198,8 @@ async fn write(arguments: WriteArguments) -> anyhow::Result<bool> {
         ..Options::new(endpoints, arguments.credentials.user, password)
     };
     if arguments.prepare {
-        prepare_table(&options).await?;
+        let endpoint = options.endpoints.first().context("no endpoint")?;
+        prepare_within(endpoint, &options, arguments.timeout).await?;
     }
     let mut terminate = signal(SignalKind::terminate()).context("SIGTERM cannot be caught")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT cannot be caught")?;
@@ -226,25 +235,13 @@ async fn judge(arguments: ReportArguments) -> anyhow::Result<bool> {
             password: password.clone(),
         })
         .collect();
-    let report = report(&arguments.stores, &survivors).await?;
+    let report = report_within(&arguments.stores, &survivors, arguments.timeout).await?;
     if let Some(path) = arguments.json {
         let json = serde_json::to_string_pretty(&report).context("the report has no JSON form")?;
         std::fs::write(&path, json + "\n").with_context(|| format!("{} cannot be written", path.display()))?;
     }
     println!("{report}");
     Ok(report.is_clean())
-}
-
-async fn prepare_table(options: &Options) -> anyhow::Result<()> {
-    let table = options.table_name()?;
-    let endpoint = options.endpoints.first().context("no endpoint")?;
-    let mut conn = connect(endpoint, &options.user, &options.password).await?;
-    prepare(&mut conn, &table)
-        .await
-        .with_context(|| format!("{endpoint} did not make {}", table.quoted()))?;
-    conn.disconnect()
-        .await
-        .with_context(|| format!("{endpoint} did not close the connection"))
 }
 
 async fn elapsed(duration: Option<Duration>) {
@@ -266,6 +263,14 @@ fn password(credentials: &Credentials) -> Result<SecretString, Usage> {
             "the environment variable {variable} of --password-env is not set"
         ))
     })
+}
+
+fn timeout(text: &str) -> Result<Duration, String> {
+    let timeout = duration(text)?;
+    if timeout < Duration::from_secs(1) {
+        return Err("must be at least 1s".to_owned());
+    }
+    Ok(timeout)
 }
 
 fn duration(text: &str) -> Result<Duration, String> {

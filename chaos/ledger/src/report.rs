@@ -3,12 +3,14 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::outage::{Outage, longest_between};
 use crate::overlap::Overlap;
-use crate::{LedgerError, MonotonicTime, ServerUuid, Survivor, WriteKey, WriterNumber, judge, load, read};
+use crate::table::{DEFAULT_TIMEOUT, read_within};
+use crate::{LedgerError, MonotonicTime, ServerUuid, Survivor, WriteKey, WriterNumber, judge, load};
 
 /// What became of what the clients were told. Times are in UTC; durations are milliseconds.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -209,6 +211,18 @@ impl SurvivorReport {
 /// # Errors
 /// [`LedgerError`] when a store or a survivor cannot be read, or there is nothing to judge.
 pub async fn report(stores: &[impl AsRef<Path>], survivors: &[Survivor]) -> Result<Report, LedgerError> {
+    report_within(stores, survivors, DEFAULT_TIMEOUT).await
+}
+
+/// Like [`report`], with `timeout` for each step at each survivor.
+///
+/// # Errors
+/// As [`report`]; [`LedgerError::Deadline`] when a step takes longer.
+pub async fn report_within(
+    stores: &[impl AsRef<Path>],
+    survivors: &[Survivor],
+    timeout: Duration,
+) -> Result<Report, LedgerError> {
     let mut loaded = stores.iter().map(|store| load(store.as_ref()));
     let (mut history, table) = loaded.next().ok_or(LedgerError::NothingToJudge {
         missing: "no store was named",
@@ -216,6 +230,6 @@ pub async fn report(stores: &[impl AsRef<Path>], survivors: &[Survivor]) -> Resu
     for other in loaded {
         history = history.joined(other?.0);
     }
-    let tables = read(survivors, &table).await?;
+    let tables = read_within(survivors, &table, timeout).await?;
     judge(history, &tables)
 }

@@ -6,10 +6,10 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder};
 use secrecy::{ExposeSecret, SecretString};
 
-use crate::{Endpoint, LedgerError, TableName};
+use crate::{Endpoint, LedgerError, Options, TableName};
 
-/// How long a survivor may take to answer its connection, and to catch up with the first survivor.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a server may take for each step of preparing or reading the table, unless the caller sets another limit.
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A server whose history survived, and how to read it.
 #[derive(Debug, Clone)]
@@ -62,14 +62,41 @@ pub async fn prepare(conn: &mut Conn, table: &TableName) -> Result<(), mysql_asy
     .await
 }
 
+/// Connects to `endpoint` and runs [`prepare`] there, with `timeout` for each step.
+///
+/// # Errors
+/// [`LedgerError::Server`] when the server refuses, [`LedgerError::Deadline`] when a step takes too long. The table may still be
+/// created after that: a commit that waits for a semi-sync ACK continues without its client.
+pub async fn prepare_within(endpoint: &str, options: &Options, timeout: Duration) -> Result<(), LedgerError> {
+    let table = options.table_name()?;
+    let mut conn = connect_within(endpoint, &options.user, &options.password, timeout).await?;
+    within(
+        endpoint,
+        "creating the ledger's table",
+        timeout,
+        prepare(&mut conn, &table),
+    )
+    .await?;
+    within(endpoint, "closing the connection", timeout, conn.disconnect()).await
+}
+
 /// Opens one connection over TCP, as the writers do: never through a socket file, which no partition cuts.
 ///
 /// # Errors
 /// [`LedgerError::Option`] for an endpoint that is none, [`LedgerError::Server`] or [`LedgerError::Deadline`] when the
 /// server does not answer within 30 s.
 pub async fn connect(endpoint: &str, user: &str, password: &SecretString) -> Result<Conn, LedgerError> {
+    connect_within(endpoint, user, password, DEFAULT_TIMEOUT).await
+}
+
+async fn connect_within(
+    endpoint: &str,
+    user: &str,
+    password: &SecretString,
+    timeout: Duration,
+) -> Result<Conn, LedgerError> {
     let options = connection_options(&endpoint.parse()?, user, password);
-    within(endpoint, "connecting", Conn::new(options)).await
+    within(endpoint, "connecting", timeout, Conn::new(options)).await
 }
 
 /// Reads the ledger's table from every survivor. The first is the one the history is judged by; each other one is first
@@ -79,31 +106,36 @@ pub async fn connect(endpoint: &str, user: &str, password: &SecretString) -> Res
 /// [`LedgerError`] naming the survivor that could not be read. A survivor that does not catch up in time is read as it
 /// is, and the report shows where it differs.
 pub async fn read(survivors: &[Survivor], table: &TableName) -> Result<Vec<SurvivingTable>, LedgerError> {
+    read_within(survivors, table, DEFAULT_TIMEOUT).await
+}
+
+/// Like [`read`], with `timeout` for each step at each survivor.
+pub(crate) async fn read_within(
+    survivors: &[Survivor],
+    table: &TableName,
+    timeout: Duration,
+) -> Result<Vec<SurvivingTable>, LedgerError> {
     let mut tables = Vec::with_capacity(survivors.len());
     let mut executed: Option<String> = None;
     for survivor in survivors {
-        let mut conn = connect(&survivor.endpoint, &survivor.user, &survivor.password).await?;
+        let mut conn = connect_within(&survivor.endpoint, &survivor.user, &survivor.password, timeout).await?;
         match &executed {
             Some(set) if set.is_empty() => {}
-            Some(set) => wait_for(&mut conn, &survivor.name, set).await?,
+            Some(set) => wait_for(&mut conn, &survivor.name, set, timeout).await?,
             None => {
                 let query = conn.query_first("SELECT @@GLOBAL.gtid_executed");
-                executed = within(&survivor.name, "reading gtid_executed", query).await?;
+                executed = within(&survivor.name, "reading gtid_executed", timeout, query).await?;
             }
         }
         let statement = format!("SELECT id, write_key FROM {} ORDER BY id", table.quoted());
         let query = conn.query_map(statement, |(id, key)| SurvivingRow { id, key });
-        let rows = query.await.map_err(|source| LedgerError::Server {
-            server: survivor.name.clone(),
-            action: "reading the ledger's table",
-            source,
-        })?;
+        let rows = within(&survivor.name, "reading the ledger's table", timeout, query).await?;
         tracing::info!(survivor = survivor.name, rows = rows.len(), "read a surviving history");
         tables.push(SurvivingTable {
             name: survivor.name.clone(),
             rows,
         });
-        if let Err(error) = conn.disconnect().await {
+        if let Err(error) = within(&survivor.name, "closing the connection", timeout, conn.disconnect()).await {
             tracing::debug!(survivor = survivor.name, %error, "the connection did not close cleanly");
         }
     }
@@ -124,15 +156,13 @@ pub(crate) fn connection_options(endpoint: &Endpoint, user: &str, password: &Sec
         .into()
 }
 
-async fn wait_for(conn: &mut Conn, name: &str, set: &str) -> Result<(), LedgerError> {
+async fn wait_for(conn: &mut Conn, name: &str, set: &str, timeout: Duration) -> Result<(), LedgerError> {
     let statement = "SELECT WAIT_FOR_EXECUTED_GTID_SET(?, ?)";
-    let limit = PATIENCE.as_secs();
+    let limit = timeout.as_secs().max(1);
     let query = conn.exec_first::<Option<i64>, _, _>(statement, (set, limit));
-    let answer = query.await.map_err(|source| LedgerError::Server {
-        server: name.to_owned(),
-        action: "waiting for the first survivor's transactions",
-        source,
-    })?;
+    // The server ends this wait after `timeout`. The client's limit is for a server that is frozen.
+    let action = "waiting for the first survivor's transactions";
+    let answer = within(name, action, timeout.saturating_mul(2), query).await?;
     if answer.flatten() != Some(0) {
         tracing::warn!(
             survivor = name,
@@ -146,9 +176,10 @@ async fn wait_for(conn: &mut Conn, name: &str, set: &str) -> Result<(), LedgerEr
 async fn within<T>(
     server: &str,
     action: &'static str,
+    timeout: Duration,
     work: impl Future<Output = Result<T, mysql_async::Error>>,
 ) -> Result<T, LedgerError> {
-    match tokio::time::timeout(PATIENCE, work).await {
+    match tokio::time::timeout(timeout, work).await {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(source)) => Err(LedgerError::Server {
             server: server.to_owned(),
@@ -158,7 +189,7 @@ async fn within<T>(
         Err(_) => Err(LedgerError::Deadline {
             server: server.to_owned(),
             action,
-            seconds: PATIENCE.as_secs(),
+            seconds: timeout.as_secs(),
         }),
     }
 }

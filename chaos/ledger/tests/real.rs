@@ -373,6 +373,54 @@ mod on_real_servers {
         );
     }
 
+    /// `report` and `write --prepare` exit with an error that names the step when they are blocked by a commit that waits for a
+    /// semi-sync ACK.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn commands_time_out_behind_a_hanging_commit() {
+        let scene = Scene::up("ledger-timeout", &["iad"]).await;
+        let running = scene.write(&["iad"]);
+        until("a write", || running.acknowledged(), |count| *count > 0).await;
+        running.stop().await.unwrap();
+        let semi_sync = "SET GLOBAL rpl_semi_sync_source_timeout = 3600000, GLOBAL rpl_semi_sync_source_enabled = ON";
+        scene.execute("iad", &[semi_sync]).await;
+        // No replica exists, so this statement keeps its exclusive lock on the table.
+        let mut blocker = scene.lab.mysql("iad").await.unwrap();
+        tokio::spawn(async move { blocker.query_drop("ALTER TABLE app.ledger COMMENT 'blocked'").await });
+        let mut root = scene.lab.mysql("iad").await.unwrap();
+        let waiting = "SELECT id FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'";
+        let deadline = Instant::now() + PATIENCE;
+        while root.query_first::<u64, _>(waiting).await.unwrap().is_none() {
+            assert!(Instant::now() < deadline, "no commit waits for an ACK");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+
+        let endpoint = scene.endpoint("iad");
+        let survivor = format!("iad={endpoint}");
+        for (arguments, step) in [
+            (&["report", "--survivor", &survivor][..], "reading the ledger's table"),
+            (
+                &["write", "--prepare", "--endpoint", &endpoint],
+                "creating the ledger's table",
+            ),
+        ] {
+            let mut command = tokio::process::Command::from(command(&scene));
+            command
+                .args(arguments)
+                .args(["--timeout", "3s", "--user", &user(&scene)]);
+            command
+                .args(["--password-env", "LEDGER_PASSWORD", "--store"])
+                .arg(scene.store());
+            let output = tokio::time::timeout(PATIENCE, command.kill_on_drop(true).output()).await;
+            let output = output.expect("the command hangs").unwrap();
+            let errors = String::from_utf8_lossy(&output.stderr);
+            assert_eq!(output.status.code(), Some(69), "{errors}");
+            assert!(
+                errors.contains(&format!("did not finish {step} within 3 s")),
+                "{errors}"
+            );
+        }
+    }
+
     fn recorded(store: &Path) -> usize {
         bloodraven_ledger::load(store).map_or(0, |(history, _)| history.acknowledged.len())
     }
