@@ -12,7 +12,7 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use bloodraven_xtask::Workspace;
-use bloodraven_xtask::cli::{Arguments, Verb};
+use bloodraven_xtask::cli::{Arguments, Experiment, Verb};
 use bloodraven_xtask::pulse::Pulse;
 
 fn main() -> ExitCode {
@@ -25,6 +25,10 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
         Verb::Cluster(verb) => cluster::run(workspace, verb),
         Verb::Demo(options) => demo::run(workspace, options),
         Verb::Compose(verb) => compose::run(workspace, verb),
+        // The soak test prints its own progress.
+        Verb::Chaos(options) if matches!(options.experiment, Some(Experiment::Soak(_))) => {
+            bloodraven_chaos::run(workspace, options)
+        }
         Verb::Chaos(options) => {
             let _pulse = Pulse::begin("playing scenarios");
             bloodraven_chaos::run(workspace, options)
@@ -56,7 +60,7 @@ mod tests {
         let started = Program::ALL
             .map(Program::name)
             .into_iter()
-            .chain(["kubectl-bloodraven"]);
+            .chain([Program::Sidecar.name(), "kubectl-bloodraven"]);
         assert_eq!(started.collect::<BTreeSet<_>>(), bloodraven_xtask::DEMONSTRATED.into());
     }
 

@@ -58,7 +58,7 @@ pub enum Verb {
     /// Starts, tries and ends Bloodraven in containers, by `compose/compose.yaml`.
     #[command(subcommand)]
     Compose(Compose),
-    /// Breaks a group in containers in every way that `chaos/scenarios` has, and judges it by what clients were told. Needs root.
+    /// Breaks a group in containers in every way that `chaos/scenarios` has, and judges it by what clients were told. Needs root, except for `soak`.
     Chaos(Chaos),
     /// Prints which tenth of the long tests this commit plays, as `3/10`; `.ci/run` takes its own turns by it.
     #[command(hide = true)]
@@ -355,4 +355,32 @@ pub enum Experiment {
         #[arg(long, value_name = "NAME")]
         only: Option<String>,
     },
+    /// Runs random combinations of server settings, administrators' actions, faults and failovers on real servers. Needs no root and no docker.
+    Soak(Soak),
+}
+
+/// How to run the soak test.
+#[derive(Debug, Args)]
+pub struct Soak {
+    /// Determines the steps of every episode.
+    #[arg(long, value_name = "N")]
+    pub seed: u64,
+    /// Starts new episodes for this long. The last episode is completed.
+    #[arg(long, value_name = "M", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..))]
+    pub minutes: u32,
+    /// Runs only this episode of the seed, on a new group; may be given more than once.
+    #[arg(long, value_name = "K", conflicts_with = "minutes")]
+    pub episode: Vec<u32>,
+    /// Prints the steps of this many episodes, and runs none.
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["minutes", "episode"])]
+    pub list: Option<u32>,
+    /// Tests the controllers, sidecar and kubectl plugin in this directory instead of building them.
+    #[arg(long, value_name = "DIR")]
+    pub programs: Option<PathBuf>,
+    /// Seconds that are added to every time limit, for a busy machine.
+    #[arg(long, value_name = "SECONDS", default_value_t = 20)]
+    pub slack: u32,
+    /// Where the summary and the files of failed episodes go. Default: `target/soak/seed-N`.
+    #[arg(long, value_name = "DIR")]
+    pub report: Option<PathBuf>,
 }

@@ -28,7 +28,7 @@ pub const SITUATIONS_VARIABLE: &str = "BLOODRAVEN_SITUATIONS";
 pub const DRAGONFLY_VARIABLE: &str = "BLOODRAVEN_DRAGONFLY";
 
 /// What a demonstration starts, by the names of the programs.
-pub const DEMONSTRATED: [&str; 9] = [
+pub const DEMONSTRATED: [&str; 10] = [
     "bloodraven-admission",
     "bloodraven-status-writer",
     "bloodraven-fencer",
@@ -37,6 +37,7 @@ pub const DEMONSTRATED: [&str; 9] = [
     "bloodraven-dragonfly-promoter",
     "bloodraven-topology-manager",
     "bloodraven-publisher",
+    "bloodraven-sidecar",
     "kubectl-bloodraven",
 ];
 

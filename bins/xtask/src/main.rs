@@ -13,7 +13,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 use bloodraven_install::Part;
-use bloodraven_xtask::cli::{Arguments, Cluster, Demo, Lab, Verb};
+use bloodraven_xtask::cli::{Arguments, Chaos, Cluster, Demo, Experiment, Lab, Soak, Verb};
 use bloodraven_xtask::{LongTests, Workspace};
 
 use prepare::{Build, DEVTOOLS, Needed};
@@ -41,6 +41,10 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
             Ok(())
         }
         Verb::Compose(_) => helper::build_and_become(workspace, Build::Devtools),
+        Verb::Chaos(Chaos {
+            experiment: Some(Experiment::Soak(options)),
+            ..
+        }) => soak(workspace, options),
         Verb::Chaos(_) => chaos(workspace),
         Verb::Demo(options) => demo(workspace, options),
         Verb::Test(options) => test::run(workspace, options),
@@ -79,6 +83,22 @@ fn chaos(workspace: &Workspace) -> anyhow::Result<()> {
         what: "the chaos suite",
         parts: &[Part::Kube, Part::Faketime],
         build: Build::Devtools,
+        release: false,
+    };
+    let programs = prepare::prepare(workspace, &needed)?;
+    helper::become_program(&mut Command::new(programs.join(DEVTOOLS)))
+}
+
+/// Installs the servers, builds the programs unless others were named, and runs the soak test.
+fn soak(workspace: &Workspace, options: &Soak) -> anyhow::Result<()> {
+    let needed = Needed {
+        what: "the soak test",
+        parts: &[Part::Nats, Part::Mysql, Part::Kube],
+        build: if options.programs.is_some() {
+            Build::Devtools
+        } else {
+            Build::Demonstration
+        },
         release: false,
     };
     let programs = prepare::prepare(workspace, &needed)?;

@@ -21,6 +21,7 @@ mod report;
 pub mod scenario;
 mod scene;
 mod self_check;
+mod soak;
 mod split_brain;
 mod stepper;
 mod suite;
@@ -39,6 +40,7 @@ pub fn run(workspace: &Workspace, options: &Chaos) -> anyhow::Result<()> {
         Some(Experiment::SplitBrain { json }) => split_brain::run(workspace, json.as_deref()),
         Some(Experiment::Upgrade { from, to }) => upgrade::run(workspace, from, to),
         Some(Experiment::Mutants { only }) => mutants::run(workspace, only.as_deref()),
+        Some(Experiment::Soak(options)) => soak::run(workspace, options),
         None => suite::run(workspace, options),
     }
 }

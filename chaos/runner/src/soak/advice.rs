@@ -1,0 +1,108 @@
+//! Reads the product's messages as an administrator would: finds the commands in them, and checks whether they name a cause.
+
+const PREFIX: &str = "kubectl bloodraven ";
+/// Commands that change nothing, or that need a MySQL administrator's password.
+const IGNORED_VERBS: [&str; 6] = ["status", "explain", "doctor", "runs", "stability", "prepare"];
+const FLAGS_WITHOUT_VALUE: [&str; 4] = ["--accept-loss", "--cold", "--wait", "--dry-run"];
+
+/// The names that a command can contain.
+pub(super) struct Names<'a> {
+    pub(super) group: &'a str,
+    pub(super) sites: &'a [String],
+    /// Replaces the placeholder `<site>`.
+    pub(super) preferred_site: &'a str,
+}
+
+/// The arguments of each `kubectl bloodraven` command in `text` that changes the group, without duplicates.
+pub(super) fn commands(text: &str, names: &Names<'_>) -> Vec<Vec<String>> {
+    let mut found = Vec::new();
+    for rest in text.lines().flat_map(|line| line.split(PREFIX).skip(1)) {
+        if let Some(command) = parse(rest, names).filter(|command| !found.contains(command)) {
+            found.push(command);
+        }
+    }
+    found
+}
+
+/// Messages do not quote commands, so one ends at punctuation or at the first word that cannot be an argument.
+fn parse(text: &str, names: &Names<'_>) -> Option<Vec<String>> {
+    let mut arguments: Vec<String> = Vec::new();
+    let mut expects_value = false;
+    for raw in text.split_whitespace() {
+        let word = raw.trim_end_matches(['.', ',', ';', ':', ')', '`', '"', '\'']);
+        let word = match word {
+            "<site>" | "SITE" => names.preferred_site,
+            "<group>" | "GROUP" => names.group,
+            word => word,
+        };
+        let is_flag = word.starts_with("--");
+        let is_name = word == names.group || names.sites.iter().any(|site| site == word);
+        if !(arguments.is_empty() || expects_value || is_flag || is_name) {
+            break;
+        }
+        arguments.push(word.to_owned());
+        expects_value = is_flag && !word.contains('=') && !FLAGS_WITHOUT_VALUE.contains(&word);
+        if !raw.ends_with(|last: char| last.is_alphanumeric() || last == '>' || last == '-') {
+            break;
+        }
+    }
+    let [verb, group, ..] = arguments.as_slice() else {
+        return None;
+    };
+    (group == names.group && !IGNORED_VERBS.contains(&verb.as_str())).then_some(arguments)
+}
+
+/// Whether `text` has the site's name as a word of its own.
+pub(super) fn names_site(text: &str, site: &str) -> bool {
+    text.split(|letter: char| !letter.is_alphanumeric())
+        .any(|word| word == site)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(text: &str) -> Vec<String> {
+        let names = Names {
+            group: "orders",
+            sites: &["iad".to_owned(), "pdx".to_owned()],
+            preferred_site: "pdx",
+        };
+        commands(text, &names).iter().map(|command| command.join(" ")).collect()
+    }
+
+    /// A command ends where the sentence continues.
+    #[test]
+    fn commands_are_cut_out_of_sentences() {
+        let text = "save them, then: kubectl bloodraven reclone orders iad --gtid-prefix 3e11-fa; iad is read-only\n\
+                    run `kubectl bloodraven resume orders pdx` or kubectl bloodraven choose orders pdx --accept-loss to go on";
+        let expected = [
+            "reclone orders iad --gtid-prefix 3e11-fa",
+            "resume orders pdx",
+            "choose orders pdx --accept-loss",
+        ];
+        assert_eq!(found(text), expected);
+    }
+
+    /// The placeholder for a site is filled in.
+    #[test]
+    fn placeholders_are_replaced() {
+        assert_eq!(
+            found("next: kubectl bloodraven choose orders <site>"),
+            ["choose orders pdx"]
+        );
+    }
+
+    /// Read-only commands, and mentions of a command without its arguments, are not advice.
+    #[test]
+    fn hints_are_not_commands() {
+        assert!(found("see kubectl bloodraven explain orders; kubectl bloodraven cancel withdraws it").is_empty());
+    }
+
+    /// A site's name inside another word does not name the site.
+    #[test]
+    fn sites_are_whole_words() {
+        assert!(names_site("\"ord\" is unreachable", "ord"));
+        assert!(!names_site("the record of orders", "ord"));
+    }
+}

@@ -1,0 +1,216 @@
+//! Acts as an administrator who does only what the product's messages say.
+
+use std::time::{Duration, Instant};
+
+use super::faults::{ActiveStep, Scope};
+use super::{Abort, Episode};
+use crate::soak::advice::{self, Names};
+use crate::soak::oracle::Oracle;
+use crate::soak::step::{Action, Role};
+
+/// How many of the named commands are tried in one write outage.
+const MAX_COMMANDS: usize = 4;
+/// Each search for advice starts kubectl and the plugin.
+const ADVICE_INTERVAL: Duration = Duration::from_secs(4);
+/// The time for a clone of a small database and the restart after it.
+const RECLONE_ALLOWANCE: Duration = Duration::from_secs(45);
+
+type Command = Vec<String>;
+
+impl Episode<'_> {
+    /// Ends a write outage that has lasted longer than promised. The product has to name a command that restores writes, or a
+    /// cause that only an administrator can remove.
+    pub(super) async fn restore_writes(&mut self) -> Result<(), Abort> {
+        self.log(format!("no commit for {:?}; reading the status", self.outage_limit()));
+        let messages = self.bed.group.latest().messages();
+        let mut tried = Vec::new();
+        if self.follow_advice(&mut tried).await? {
+            return Ok(());
+        }
+        let diagnosis = self.diagnosis().await?;
+        if let Some(cause) = self
+            .active
+            .iter()
+            .find(|active| self.is_named_cause(active, &diagnosis))
+        {
+            self.log(format!(
+                "the status names a cause that needs an administrator: {}",
+                cause.step
+            ));
+            self.undo(Scope::Round).await;
+            self.undo(Scope::Episode).await;
+            self.has_undone_conditions = true;
+            if self.wait_for_commit(self.outage_limit()).await? || self.follow_advice(&mut Vec::new()).await? {
+                return Ok(());
+            }
+            let messages = self.bed.group.latest().messages().replace('\n', " | ");
+            let evidence = format!("no writer although all faults were undone; status: {messages}");
+            return Err(Oracle::WriterReturns.violated(evidence).into());
+        }
+        let tried: Vec<String> = tried.iter().map(|command| command.join(" ")).collect();
+        let advice = if tried.is_empty() {
+            "no command is named".to_owned()
+        } else {
+            format!("the named commands did not help ({})", tried.join("; "))
+        };
+        let (limit, messages) = (self.outage_limit(), messages.replace('\n', " | "));
+        let evidence = format!("no writer for {limit:?}, and {advice}; status: {messages}");
+        Err(Oracle::WriterReturns.violated(evidence).into())
+    }
+
+    /// Waits until all sites that no step keeps out of service replicate, and runs the commands that the product names for that.
+    /// Returns whether they do.
+    pub(super) async fn repair(&mut self) -> Result<bool, Abort> {
+        let mut deadline = Instant::now() + self.outage_limit();
+        let mut next_advice = Instant::now();
+        let mut done = Vec::new();
+        while Instant::now() < deadline {
+            let state = self.poll().await?;
+            if self.is_healthy()? {
+                self.observe(Duration::ZERO).await?;
+                if self.is_healthy()? {
+                    return Ok(true);
+                }
+            } else if state.now >= next_advice && !self.bed.group.latest().is_busy() {
+                let mut commands = self.commands_in(&self.diagnosis().await?)?;
+                // A failover is no repair, and a paused site would stay out of service in later episodes.
+                commands
+                    .retain(|command| !done.contains(command) && !has_verb(command, &["choose", "promote", "pause"]));
+                if let Some(command) = commands.into_iter().next()
+                    && self.run_command(&command).await?.is_ok()
+                {
+                    deadline = Instant::now() + self.time_for(&command);
+                    done.push(command);
+                }
+                next_advice = Instant::now() + ADVICE_INTERVAL;
+            }
+        }
+        let messages = self.bed.group.latest().messages().replace('\n', " | ");
+        self.log(format!("the group is not healthy: {messages}"));
+        // An outage that began during the repair has to be judged too.
+        self.observe(Duration::ZERO).await?;
+        Ok(false)
+    }
+
+    pub(super) async fn cancel_request(&mut self) -> anyhow::Result<()> {
+        let group = self.bed.group.latest();
+        let reason = group.text("/status/plannedFailover/message").unwrap_or_default();
+        self.log(format!("the planned failover was not admitted: {reason}"));
+        // The request may have been admitted meanwhile, and then the plugin refuses.
+        let command = ["cancel", self.bed.group_name()].map(str::to_owned);
+        self.run_command(&command).await.map(drop)
+    }
+
+    /// Runs the named commands one after another until a commit succeeds. Returns whether one did.
+    async fn follow_advice(&mut self, tried: &mut Vec<Command>) -> anyhow::Result<bool> {
+        // A command that refuses may name another one, as `choose` names `choose --accept-loss`.
+        let mut refusal = String::new();
+        while tried.len() < MAX_COMMANDS {
+            let commands = self.commands_in(&format!("{refusal}\n{}", self.diagnosis().await?))?;
+            let Some(command) = commands.into_iter().find(|command| !tried.contains(command)) else {
+                break;
+            };
+            tried.push(command.clone());
+            match self.run_command(&command).await? {
+                Ok(()) if self.wait_for_commit(self.time_for(&command)).await? => return Ok(true),
+                Ok(()) => refusal.clear(),
+                Err(text) => refusal = text,
+            }
+        }
+        Ok(false)
+    }
+
+    /// The inner error is the plugin's output when it refuses.
+    async fn run_command(&mut self, command: &[String]) -> anyhow::Result<Result<(), String>> {
+        let output = self.bed.plugin(command).await?;
+        let summary = output.text.lines().next().unwrap_or_default();
+        self.log(format!("$ kubectl bloodraven {}: {summary}", command.join(" ")));
+        if !output.succeeded {
+            return Ok(Err(output.text));
+        }
+        self.has_accepted_loss |= command.iter().any(|argument| argument == "--accept-loss");
+        self.outcome.is_group_reusable &= !has_verb(command, &["pause"]);
+        Ok(Ok(()))
+    }
+
+    async fn wait_for_commit(&mut self, limit: Duration) -> anyhow::Result<bool> {
+        let started = Instant::now();
+        while started.elapsed() < limit {
+            if self.poll().await?.last_commit > started {
+                self.last_disturbance = Instant::now();
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn time_for(&self, command: &[String]) -> Duration {
+        let clone = if has_verb(command, &["reclone"]) {
+            RECLONE_ALLOWANCE
+        } else {
+            Duration::ZERO
+        };
+        self.outage_limit() + clone
+    }
+
+    /// The status's messages, and the output of `explain`.
+    async fn diagnosis(&self) -> anyhow::Result<String> {
+        let explanation = self.bed.plugin(&["explain", self.bed.group_name()]).await?;
+        Ok(format!("{}\n{}", self.bed.group.latest().messages(), explanation.text))
+    }
+
+    fn commands_in(&self, text: &str) -> anyhow::Result<Vec<Command>> {
+        let candidate = self.bed.site(Role::Candidate)?;
+        let preferred = if self.is_out_of_service(&candidate) {
+            self.bed.site(Role::Primary)?
+        } else {
+            candidate
+        };
+        let names = Names {
+            group: self.bed.group_name(),
+            sites: &self.bed.sites(),
+            preferred_site: &preferred,
+        };
+        Ok(advice::commands(text, &names))
+    }
+
+    /// Whether a step can make writes impossible until it is undone, and the diagnosis names it. The loss of the primary alone
+    /// never is such a cause, and the loss of the DR site only if it is needed to acknowledge commits.
+    fn is_named_cause(&self, active: &ActiveStep, diagnosis: &str) -> bool {
+        let is_needed = match active.step.role {
+            Role::Primary => false,
+            Role::Candidate => true,
+            Role::DisasterRecovery => self.is_semi_sync(),
+        };
+        let (action, lowercase) = (active.step.action, diagnosis.to_lowercase());
+        (is_needed && action.disables_site() && advice::names_site(diagnosis, &active.site))
+            || action
+                .cause_keywords()
+                .iter()
+                .any(|keyword| lowercase.contains(keyword))
+    }
+
+    fn is_out_of_service(&self, site: &str) -> bool {
+        self.active
+            .iter()
+            .any(|active| active.site == site && active.step.action.disables_site())
+    }
+
+    fn is_healthy(&self) -> anyhow::Result<bool> {
+        let (group, primary) = (self.bed.group.latest(), self.bed.site(Role::Primary)?);
+        let is_delayed = |site: &str| {
+            let mut active = self.active.iter();
+            active.any(|active| active.site == site && active.step.action == Action::SourceDelay)
+        };
+        let is_fine = |site: &String| {
+            *site == primary || self.is_out_of_service(site) || is_delayed(site) || group.is_replicating(site)
+        };
+        Ok(!group.is_busy()
+            && group.text("/status/activeSite") == Some(&primary)
+            && self.bed.sites().iter().all(is_fine))
+    }
+}
+
+fn has_verb(command: &[String], verbs: &[&str]) -> bool {
+    command.first().is_some_and(|verb| verbs.contains(&verb.as_str()))
+}

@@ -1,0 +1,252 @@
+//! Runs one plan on a group, and applies the oracles.
+//!
+//! ```text
+//! conditions ─► for each round: steps ─► writes resume ─► rows ─► undo ─► rows ─► repair ─► undo conditions ─► repair ─► replicas' rows
+//! ```
+
+mod administrator;
+mod faults;
+mod rows;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use bloodraven_types::words::Durability;
+
+use super::oracle::{self, Availability, Violation};
+use super::plan::Plan;
+use super::step::Step;
+use super::testbed::Testbed;
+use faults::{ActiveStep, Scope};
+
+/// The longest write outage that the README promises: `leaseTimeout` + 15 s.
+const PROMISED_OUTAGE: Duration = Duration::from_secs(25);
+/// How long the product may take to notice a problem and to report it.
+const DETECTION_ALLOWANCE: Duration = Duration::from_secs(10);
+/// How many consecutive writes to the API server a failover may need. Time limits grow by this multiple of the added latency.
+const API_WRITES_PER_FAILOVER: u32 = 30;
+/// A planned failover that waits in admission for this long counts as refused, and is cancelled.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(6);
+/// How long writes have to continue, with no failover in progress, before the group counts as stable.
+const STABLE_PERIOD: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Why an episode ends early.
+enum Abort {
+    Violation(Violation),
+    /// The test itself could not continue.
+    Error(anyhow::Error),
+}
+
+impl From<Violation> for Abort {
+    fn from(violation: Violation) -> Self {
+        Self::Violation(violation)
+    }
+}
+
+impl From<anyhow::Error> for Abort {
+    fn from(error: anyhow::Error) -> Self {
+        Self::Error(error)
+    }
+}
+
+/// The result of an episode.
+pub(super) struct Outcome {
+    pub(super) started: Instant,
+    pub(super) violations: Vec<Violation>,
+    /// Why the episode could not be judged to its end.
+    pub(super) error: Option<String>,
+    /// Whether the group could not be repaired although it should have been possible.
+    pub(super) repair_failed: bool,
+    /// Whether the next episode can use the same group.
+    pub(super) is_group_reusable: bool,
+    /// What happened, with times.
+    pub(super) log: Vec<String>,
+}
+
+struct Episode<'a> {
+    bed: &'a Testbed,
+    plan: &'a Plan,
+    /// The slack and the allowance for API latency, which are added to every time limit.
+    extra_time: Duration,
+    active: Vec<ActiveStep>,
+    last_disturbance: Instant,
+    /// When a controller was last seen to be out of service.
+    last_controller_outage: Instant,
+    /// Servers that have exited without being killed by the test, and since when.
+    exited_servers: BTreeMap<String, Instant>,
+    has_accepted_loss: bool,
+    /// Whether the conditions had to be undone to restore writes. The remaining rounds are skipped then.
+    has_undone_conditions: bool,
+    outcome: Outcome,
+}
+
+/// Runs a plan on a healthy group that has the plan's durability.
+pub(super) async fn run(bed: &Testbed, plan: &Plan, slack: Duration) -> Outcome {
+    let started = Instant::now();
+    let mut episode = Episode {
+        bed,
+        plan,
+        extra_time: slack + plan.api_latency() * API_WRITES_PER_FAILOVER,
+        active: Vec::new(),
+        last_disturbance: started,
+        last_controller_outage: started,
+        exited_servers: BTreeMap::new(),
+        has_accepted_loss: false,
+        has_undone_conditions: false,
+        outcome: Outcome {
+            started,
+            violations: Vec::new(),
+            error: None,
+            repair_failed: false,
+            is_group_reusable: !plan.leaves_group_changed(),
+            log: Vec::new(),
+        },
+    };
+    match Box::pin(episode.run_plan()).await {
+        Ok(()) => {}
+        Err(Abort::Violation(violation)) => episode.record(Err(violation)),
+        Err(Abort::Error(error)) => episode.outcome.error = Some(format!("{error:#}")),
+    }
+    episode.record(oracle::one_writer(&bed.workload.commits()));
+    let mut outcome = episode.outcome;
+    outcome.is_group_reusable &= outcome.violations.is_empty() && outcome.error.is_none() && !outcome.repair_failed;
+    outcome
+}
+
+impl Episode<'_> {
+    async fn run_plan(&mut self) -> Result<(), Abort> {
+        let plan = self.plan;
+        self.observe(Duration::ZERO).await?;
+        self.run_steps(&plan.conditions, Scope::Episode).await?;
+        for (index, round) in plan.rounds.iter().enumerate() {
+            // A further fault in a group that has not recovered could leave no site to fail over to.
+            if self.has_undone_conditions || (index > 0 && !self.repair().await?) {
+                self.log("skipping the remaining rounds");
+                break;
+            }
+            self.run_steps(round, Scope::Round).await?;
+        }
+        if plan.leaves_group_changed() {
+            return Ok(());
+        }
+        self.undo(Scope::Episode).await;
+        if self.repair().await? {
+            self.check_replicas().await?;
+        } else {
+            self.outcome.repair_failed = true;
+        }
+        Ok(())
+    }
+
+    /// Executes steps, waits for a writer, and checks the rows. The steps of a round are then undone, and both checks are repeated.
+    async fn run_steps(&mut self, steps: &[Step], scope: Scope) -> Result<(), Abort> {
+        let baseline = self.baseline().await?;
+        self.apply(steps, scope).await?;
+        let minimum = steps.iter().map(|step| step.min_observation()).max();
+        self.observe(minimum.unwrap_or_default()).await?;
+        self.log_state();
+        if self.active.iter().any(|step| step.scope == Scope::Round) {
+            self.check_rows_before_return(&baseline).await?;
+            self.undo(Scope::Round).await;
+            self.observe(Duration::ZERO).await?;
+        }
+        self.check_rows(&baseline).await
+    }
+
+    /// Watches the group for at least `minimum`, and then until all timed steps are over and the group is stable.
+    async fn observe(&mut self, minimum: Duration) -> Result<(), Abort> {
+        let earliest_end = Instant::now() + minimum;
+        let (mut stable_since, mut waiting_since) = (None, None);
+        loop {
+            let state = self.poll().await?;
+            if state.is_writer_overdue(self.outage_limit()) {
+                Box::pin(self.restore_writes()).await?;
+                continue;
+            }
+            let (now, group) = (state.now, self.bed.group.latest());
+            waiting_since = group.is_request_waiting().then(|| waiting_since.unwrap_or(now));
+            if waiting_since.is_some_and(|since| now - since > ADMISSION_TIMEOUT + self.plan.api_latency() * 10) {
+                self.cancel_request().await?;
+                waiting_since = None;
+            }
+            let may_end = now >= earliest_end
+                && !self.has_timed_steps()
+                && state.last_commit > self.last_disturbance
+                && now - state.last_commit < STABLE_PERIOD;
+            stable_since = (may_end && !group.is_busy()).then(|| stable_since.unwrap_or(now));
+            // A run that never completes breaks no promise as long as commits succeed.
+            let is_stuck = may_end && now - self.last_disturbance > self.outage_limit();
+            if is_stuck || stable_since.is_some_and(|since| now - since >= STABLE_PERIOD) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// One turn of every wait: ends timed steps, restarts processes that have exited, and checks the `Ready` condition.
+    async fn poll(&mut self) -> anyhow::Result<Availability> {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let had_controller_outage = self.active.iter().any(|active| active.step.action.stops_controller());
+        Box::pin(self.undo_due_steps()).await;
+        Box::pin(self.restart_exited_processes()).await?;
+        let now = Instant::now();
+        if had_controller_outage {
+            self.last_controller_outage = now;
+        }
+        let last_commit = self.bed.workload.last_service_commit();
+        let state = Availability {
+            now,
+            last_commit: last_commit.map_or(self.outcome.started, |commit| commit.acknowledged),
+            last_disturbance: self.last_disturbance,
+            ready_since: self
+                .bed
+                .group
+                .ready_since()
+                .map(|since| since.max(self.last_controller_outage)),
+        };
+        self.record(state.ready_means_writable(self.detection_limit()));
+        Ok(state)
+    }
+
+    fn outage_limit(&self) -> Duration {
+        PROMISED_OUTAGE + self.extra_time
+    }
+
+    fn detection_limit(&self) -> Duration {
+        DETECTION_ALLOWANCE + self.extra_time
+    }
+
+    fn is_semi_sync(&self) -> bool {
+        self.plan.durability == Durability::SemiSync
+    }
+
+    /// Keeps the first violation of each oracle.
+    fn record(&mut self, verdict: Result<(), Violation>) {
+        if let Err(violation) = verdict
+            && self
+                .outcome
+                .violations
+                .iter()
+                .all(|known| known.oracle != violation.oracle)
+        {
+            self.log(format!("VIOLATION {violation}"));
+            self.outcome.violations.push(violation);
+        }
+    }
+
+    fn log_state(&mut self) {
+        if let Some(commit) = self.bed.workload.last_service_commit() {
+            self.log(format!("{} accepts writes", commit.site));
+        }
+    }
+
+    fn log(&mut self, text: impl AsRef<str>) {
+        let line = format!(
+            "{:>7.1} s  {}",
+            self.outcome.started.elapsed().as_secs_f64(),
+            text.as_ref()
+        );
+        println!("{line}");
+        self.outcome.log.push(line);
+    }
+}

@@ -1,0 +1,300 @@
+//! Executes steps, and undoes them.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use bloodraven_stack::lab::{HttpFault, HttpRule, LinkHandle, MysqlAccount, ProcessName, ProcessState, RuleHandle};
+use bloodraven_stack::{PasswordFile, Program};
+use kube::api::{DeleteParams, ObjectMeta, PostParams};
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable;
+
+use super::step::{Action, Role};
+use super::testbed::{Testbed, limited};
+use super::workload::TABLES;
+
+const IDLE_SESSIONS: usize = 100;
+/// The controllers restart a stopped replication thread, possibly before the statement for which it was stopped.
+const RECONFIGURE_ATTEMPTS: usize = 3;
+
+/// What ends a step.
+pub(super) enum Undo {
+    Nothing,
+    Links(LinkHandle),
+    ApiRule(RuleHandle),
+    Sessions(Vec<Conn>),
+    Sql(Vec<String>),
+    /// Stops this thread and runs this statement on every replica: a failover may have carried the setting to another site.
+    ReconfigureReplicas(&'static str, &'static str),
+    StartThreads,
+    RestorePassword,
+    ResumeSite,
+    StartServer,
+    ThawServer,
+    StartSidecar,
+    ThawSidecar,
+    StartController(Program),
+    ThawController(Program),
+}
+
+/// Executes an action at a site.
+pub(super) async fn apply(bed: &Testbed, action: Action, site: &str) -> anyhow::Result<Undo> {
+    let (stack, lab, network) = (&bed.stack, bed.stack.lab(), bed.stack.network()?);
+    let sql = |statement: &str| Undo::Sql(vec![statement.to_owned()]);
+    Ok(match action {
+        Action::Filter(filter) => {
+            reconfigure(bed, site, "SQL_THREAD", &format!("CHANGE REPLICATION FILTER {filter}")).await?;
+            Undo::Nothing
+        }
+        Action::SourceDelay => {
+            reconfigure(
+                bed,
+                site,
+                "SQL_THREAD",
+                "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3600",
+            )
+            .await?;
+            Undo::ReconfigureReplicas("SQL_THREAD", "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0")
+        }
+        Action::Compression => {
+            let compress = "CHANGE REPLICATION SOURCE TO SOURCE_COMPRESSION_ALGORITHMS = 'zstd'";
+            reconfigure(bed, site, "IO_THREAD", compress).await?;
+            let restore = "CHANGE REPLICATION SOURCE TO SOURCE_COMPRESSION_ALGORITHMS = 'uncompressed'";
+            Undo::ReconfigureReplicas("IO_THREAD", restore)
+        }
+        Action::EventSchedulerOff => {
+            bed.execute(site, &["SET GLOBAL event_scheduler = OFF"]).await?;
+            sql("SET GLOBAL event_scheduler = ON")
+        }
+        Action::ExtraChannel => add_channel(bed, site).await?,
+        Action::NamedChannel => rename_channel(bed, site).await?,
+        Action::DumpLocks => {
+            let mut dump = limited(Conn::new(lab.mysql_opts(site, MysqlAccount::App)?)).await?;
+            let locks = TABLES.map(|table| format!("{table} READ LOCAL")).join(", ");
+            limited(dump.query_drop(format!("LOCK TABLES {locks}"))).await?;
+            Undo::Sessions(vec![dump])
+        }
+        Action::GlobalReadLock => {
+            let mut backup = limited(lab.mysql(site)).await?;
+            limited(backup.query_drop("FLUSH TABLES WITH READ LOCK")).await?;
+            Undo::Sessions(vec![backup])
+        }
+        Action::Ddl => {
+            let statements = [
+                "CREATE TABLE IF NOT EXISTS app.scratch LIKE app.orders",
+                "ALTER TABLE app.orders ENGINE = InnoDB",
+                "DROP TABLE app.scratch",
+            ];
+            bed.execute(site, &statements).await?;
+            Undo::Nothing
+        }
+        Action::FlushLogs(kind) => {
+            for site in bed.sites() {
+                bed.execute(&site, &[format!("FLUSH {kind} LOGS")]).await?;
+            }
+            Undo::Nothing
+        }
+        Action::PurgeBinaryLogs => {
+            let purge = "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY";
+            bed.execute(site, &["FLUSH BINARY LOGS", purge]).await?;
+            Undo::Nothing
+        }
+        Action::ResetBinaryLogs => {
+            bed.execute(site, &["RESET BINARY LOGS AND GTIDS"]).await?;
+            Undo::Nothing
+        }
+        Action::RotatePassword(length) => {
+            let (user, password) = (&lab.credentials().replication.user, "p".repeat(length));
+            let rotate = format!("ALTER USER '{user}'@'%' IDENTIFIED BY '{password}' RETAIN CURRENT PASSWORD");
+            bed.execute(site, &[rotate]).await?;
+            stack.replace_password(PasswordFile::Replication, &password)?;
+            Undo::RestorePassword
+        }
+        Action::LockReplicationAccount => lock_replication_account(bed, site).await?,
+        Action::StopThread(thread) => {
+            bed.execute(site, &[format!("STOP REPLICA {thread}")]).await?;
+            Undo::StartThreads
+        }
+        Action::IdleRootSession => Undo::Sessions(vec![limited(lab.mysql(site)).await?]),
+        Action::IdleSessions => {
+            let mut sessions = Vec::new();
+            for _ in 0..IDLE_SESSIONS {
+                sessions.push(limited(Conn::new(lab.mysql_opts(site, MysqlAccount::App)?)).await?);
+            }
+            Undo::Sessions(sessions)
+        }
+        Action::PauseSite => {
+            run_plugin(bed, "pause", site).await?;
+            Undo::ResumeSite
+        }
+        Action::ReapplyGroup => reapply_group(bed).await?,
+        Action::DeleteLease => {
+            let lease = format!("mysql-{}-writer", bed.group_name());
+            limited(stack.kubectl(["delete", "lease", &lease, "--wait=false"])).await?;
+            Undo::Nothing
+        }
+        Action::KillServer => lab.kill(&ProcessName::mysql(site)).await.map(|()| Undo::StartServer)?,
+        Action::FreezeServer => lab.pause(&ProcessName::mysql(site)).await.map(|()| Undo::ThawServer)?,
+        Action::KillSidecar => stack.kill_sidecar(site).await.map(|()| Undo::StartSidecar)?,
+        Action::FreezeSidecar => stack.pause_sidecar(site).map(|()| Undo::ThawSidecar)?,
+        Action::KillController(program) => stack.kill(program).await.map(|()| Undo::StartController(program))?,
+        Action::FreezeController(program) => stack.pause(program).map(|()| Undo::ThawController(program))?,
+        Action::Isolate => Undo::Links(network.isolate(site)),
+        Action::CutReplicas => Undo::Links(network.cut_replicas_of(site)),
+        Action::ReplicaLatency(ms) => Undo::Links(network.delay_replica(site, Duration::from_millis(ms))),
+        Action::NetworkLatency(ms) => Undo::Links(network.delay_sites(Duration::from_millis(ms))),
+        Action::ApiLatency(ms) => {
+            let rule = HttpRule::new(HttpFault::Delay(Duration::from_millis(ms)));
+            Undo::ApiRule(
+                stack
+                    .api_faults()?
+                    .rule(rule.method("PUT").method("PATCH").method("POST")),
+            )
+        }
+        Action::PlannedFailover => run_plugin(bed, "promote", site).await.map(|()| Undo::Nothing)?,
+    })
+}
+
+impl Undo {
+    /// `site` is the site at which the step was executed.
+    pub(super) async fn run(self, bed: &Testbed, site: &str) -> anyhow::Result<()> {
+        let (stack, lab, server) = (&bed.stack, bed.stack.lab(), ProcessName::mysql(site));
+        match self {
+            Self::Nothing => {}
+            Self::Links(handle) => drop(handle),
+            Self::ApiRule(handle) => handle.lift(),
+            Self::Sessions(sessions) => drop(sessions),
+            Self::Sql(statements) => bed.execute(site, &statements).await?,
+            Self::ReconfigureReplicas(thread, statement) => {
+                for site in bed.sites() {
+                    if has_default_channel(bed, &site).await? {
+                        reconfigure(bed, &site, thread, statement).await?;
+                    }
+                }
+            }
+            Self::StartThreads => {
+                if has_default_channel(bed, site).await? {
+                    bed.execute(site, &["START REPLICA FOR CHANNEL ''"]).await?;
+                }
+            }
+            Self::RestorePassword => {
+                stack.replace_password(PasswordFile::Replication, &lab.credentials().replication.password)?;
+            }
+            Self::ResumeSite => run_plugin(bed, "resume", site).await?,
+            Self::StartServer => lab.start(&server).await?,
+            // A sidecar kills a server that it cannot fence.
+            Self::ThawServer if lab.process_state(&server)? == ProcessState::Stopped => lab.start(&server).await?,
+            Self::ThawServer => lab.resume(&server).await?,
+            Self::StartSidecar => stack.start_sidecar(site)?,
+            Self::ThawSidecar => stack.resume_sidecar(site)?,
+            Self::StartController(program) => stack.start(program).await?,
+            Self::ThawController(program) => stack.resume(program)?,
+        }
+        Ok(())
+    }
+}
+
+async fn run_plugin(bed: &Testbed, verb: &str, site: &str) -> anyhow::Result<()> {
+    let output = bed.plugin(&[verb, bed.group_name(), site]).await?;
+    ensure!(output.succeeded, "{}", output.text.lines().next().unwrap_or_default());
+    Ok(())
+}
+
+async fn has_default_channel(bed: &Testbed, site: &str) -> anyhow::Result<bool> {
+    let channels: Vec<mysql_async::Row> = bed.query(site, "SHOW REPLICA STATUS").await?;
+    let name = |channel: &mysql_async::Row| channel.get::<String, _>("Channel_Name");
+    Ok(channels.iter().filter_map(name).any(|name| name.is_empty()))
+}
+
+/// Changes a replication setting. Only one thread is stopped, because with both stopped MySQL discards the relay log.
+async fn reconfigure(bed: &Testbed, site: &str, thread: &str, change: &str) -> anyhow::Result<()> {
+    let channel = if change.contains("FILTER") {
+        ""
+    } else {
+        " FOR CHANNEL ''"
+    };
+    let statements = [
+        format!("STOP REPLICA {thread} FOR CHANNEL ''"),
+        format!("{change}{channel}"),
+        format!("START REPLICA {thread} FOR CHANNEL ''"),
+    ];
+    for _ in 1..RECONFIGURE_ATTEMPTS {
+        if bed.execute(site, &statements).await.is_ok() {
+            return Ok(());
+        }
+    }
+    bed.execute(site, &statements).await
+}
+
+/// Adds the channel of a migration whose source is down.
+async fn add_channel(bed: &Testbed, site: &str) -> anyhow::Result<Undo> {
+    let source = bed.closed_address()?;
+    let create = format!(
+        "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{}', SOURCE_PORT = {}, SOURCE_USER = 'migration', SOURCE_AUTO_POSITION = 1 \
+         FOR CHANNEL 'migration'",
+        source.ip(),
+        source.port()
+    );
+    bed.execute(site, &[&create, "START REPLICA FOR CHANNEL 'migration'"])
+        .await?;
+    let remove = ["STOP REPLICA", "RESET REPLICA ALL"].map(|verb| format!("{verb} FOR CHANNEL 'migration'"));
+    Ok(Undo::Sql(remove.into()))
+}
+
+async fn rename_channel(bed: &Testbed, site: &str) -> anyhow::Result<Undo> {
+    let source = bed.stack.network()?.source_address(&bed.site(Role::Primary)?);
+    let source = source.context("the primary has no relay")?;
+    let account = &bed.stack.lab().credentials().replication;
+    let create = format!(
+        "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{}', SOURCE_PORT = {}, SOURCE_USER = '{}', SOURCE_PASSWORD = '{}', \
+         SOURCE_AUTO_POSITION = 1, GET_SOURCE_PUBLIC_KEY = 1, SOURCE_CONNECT_RETRY = 1 FOR CHANNEL 'main'",
+        source.ip(),
+        source.port(),
+        account.user,
+        account.password
+    );
+    let statements = [
+        "STOP REPLICA",
+        "RESET REPLICA ALL",
+        &create,
+        "START REPLICA FOR CHANNEL 'main'",
+    ];
+    bed.execute(site, &statements).await?;
+    let remove = ["STOP REPLICA", "RESET REPLICA ALL"].map(|verb| format!("{verb} FOR CHANNEL 'main'"));
+    Ok(Undo::Sql(remove.into()))
+}
+
+/// Locks the account on one server and disconnects its replicas. The change is not logged: with `SemiSync` the statement that
+/// unlocks the account would otherwise wait for a replica that cannot log in.
+async fn lock_replication_account(bed: &Testbed, site: &str) -> anyhow::Result<Undo> {
+    let user = &bed.stack.lab().credentials().replication.user;
+    let alter = |state| {
+        vec![
+            "SET SESSION sql_log_bin = 0".to_owned(),
+            format!("ALTER USER '{user}'@'%' ACCOUNT {state}"),
+        ]
+    };
+    bed.execute(site, &alter("LOCK")).await?;
+    let sessions = format!("SELECT id FROM information_schema.processlist WHERE user = '{user}'");
+    for session in bed.query::<u64>(site, &sessions).await? {
+        // The session may have ended meanwhile.
+        let _ = bed.execute(site, &[format!("KILL {session}")]).await;
+    }
+    Ok(Undo::Sql(alter("UNLOCK")))
+}
+
+/// Does what a GitOps prune does: the new object has the same spec, and no status or annotations.
+async fn reapply_group(bed: &Testbed) -> anyhow::Result<Undo> {
+    let (groups, name) = (bed.groups(), bed.group_name());
+    let mut group = limited(groups.get(name)).await?;
+    group.metadata = ObjectMeta {
+        name: Some(name.to_owned()),
+        ..ObjectMeta::default()
+    };
+    if let Some(fields) = group.data.as_object_mut() {
+        fields.remove("status");
+    }
+    limited(groups.delete(name, &DeleteParams::default())).await?;
+    limited(groups.create(&PostParams::default(), &group)).await?;
+    Ok(Undo::Nothing)
+}

@@ -1,0 +1,114 @@
+//! `cargo xtask chaos soak`: seeded random episodes on real servers on loopback, judged by four oracles.
+//!
+//! ```text
+//! seed, episode number ─► plan ─► episode: steps on a testbed while clients write ─► oracles ─► report
+//! ```
+//!
+//! To add a step, give it a variant in `step`, an implementation in `inject`, and a place in `plan`. The oracles need no change.
+
+mod advice;
+mod episode;
+mod inject;
+mod oracle;
+mod plan;
+mod random;
+mod report;
+mod status;
+mod step;
+mod testbed;
+mod workload;
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use bloodraven_xtask::Workspace;
+use bloodraven_xtask::cli::Soak;
+use tokio::signal::unix::{SignalKind, signal};
+
+use plan::Plan;
+use report::Report;
+use testbed::{Product, Testbed};
+
+/// A group may miss its time limits for starting on a busy machine.
+const START_ATTEMPTS: usize = 3;
+
+/// Runs the soak test; an error if an oracle was violated.
+pub(crate) fn run(workspace: &Workspace, options: &Soak) -> anyhow::Result<()> {
+    let seed = options.seed;
+    if let Some(count) = options.list {
+        for number in 1..=count {
+            println!("seed {seed}, episode {number}\n{}", Plan::generate(seed, number));
+        }
+        return Ok(());
+    }
+    let mut command = format!("cargo xtask chaos soak --seed {seed}");
+    let mut product = Product {
+        programs: workspace.programs(),
+        checkout: workspace.root().to_owned(),
+    };
+    if let Some(dir) = &options.programs {
+        product.programs = dir
+            .canonicalize()
+            .with_context(|| format!("--programs {}", dir.display()))?;
+        command = format!("{command} --programs {}", product.programs.display());
+    }
+    let default_dir = || workspace.programs().with_file_name("soak").join(format!("seed-{seed}"));
+    let mut report = Report::new(seed, options.report.clone().unwrap_or_else(default_dir), command)?;
+
+    let runtime = tokio::runtime::Runtime::new().context("starting the runtime")?;
+    let completed = runtime.block_on(async {
+        let mut terminate = signal(SignalKind::terminate()).context("listening for SIGTERM")?;
+        // Dropping the future stops all servers.
+        tokio::select! {
+            result = Box::pin(run_episodes(&product, options, &mut report)) => result,
+            _ = tokio::signal::ctrl_c() => bail!("interrupted"),
+            _ = terminate.recv() => bail!("terminated"),
+        }
+    });
+    let verdict = report.finish();
+    completed.and(verdict)
+}
+
+async fn run_episodes(product: &Product, options: &Soak, report: &mut Report) -> anyhow::Result<()> {
+    let deadline = Instant::now() + Duration::from_secs(u64::from(options.minutes) * 60);
+    let timed = (1..).take_while(|_| options.episode.is_empty() && Instant::now() < deadline);
+    let mut reusable = None;
+    for number in options.episode.iter().copied().chain(timed) {
+        let plan = Plan::generate(options.seed, number);
+        println!("\n== seed {}, episode {number} ==\n{plan}", options.seed);
+        let bed = prepare(product, &plan, reusable.take()).await?;
+        // Only this episode's versions of the status are kept if it fails.
+        bed.group.take_history();
+        let outcome = episode::run(&bed, &plan, Duration::from_secs(options.slack.into())).await;
+        report.add(number, &plan, &outcome, &bed).await?;
+        reusable = outcome.is_group_reusable.then_some(bed);
+    }
+    Ok(())
+}
+
+/// A healthy group with the plan's durability: the previous one if possible.
+async fn prepare(product: &Product, plan: &Plan, previous: Option<Testbed>) -> anyhow::Result<Testbed> {
+    if let Some(bed) = previous.filter(|_| !plan.needs_new_group()) {
+        match bed.set_durability(plan.durability).await {
+            Ok(()) => return Ok(bed),
+            Err(error) => println!("the previous group is not healthy: {}", first_line(&error)),
+        }
+    }
+    let started = Instant::now();
+    let mut attempts = 1;
+    loop {
+        match Box::pin(Testbed::start(product, plan.durability)).await {
+            Ok(bed) => {
+                println!("started a new group in {:.1?}", started.elapsed());
+                return Ok(bed);
+            }
+            Err(error) if attempts < START_ATTEMPTS => println!("the group did not start: {}", first_line(&error)),
+            Err(error) => return Err(error.context("starting a group")),
+        }
+        attempts += 1;
+    }
+}
+
+fn first_line(error: &anyhow::Error) -> String {
+    format!("{error:#}").lines().next().unwrap_or_default().to_owned()
+}

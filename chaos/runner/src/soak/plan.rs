@@ -1,0 +1,224 @@
+//! Turns a seed and an episode number into steps.
+
+use std::fmt;
+use std::mem::discriminant;
+use std::time::Duration;
+
+use bloodraven_stack::Program;
+use bloodraven_types::words::Durability;
+
+use super::random::Random;
+use super::step::Role::{Candidate, DisasterRecovery, Primary};
+use super::step::{Action, Step};
+
+const FILTERS: [&str; 4] = [
+    "REPLICATE_WILD_IGNORE_TABLE=('app.audit%')",
+    "REPLICATE_IGNORE_DB=(billing)",
+    "REPLICATE_DO_DB=(app)",
+    "REPLICATE_IGNORE_TABLE=(crm.contacts)",
+];
+
+/// One experiment on a healthy group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Plan {
+    pub(super) durability: Durability,
+    /// In effect for the whole episode.
+    pub(super) conditions: Vec<Step>,
+    /// Each round provokes a failover. Its steps are undone before the next round.
+    pub(super) rounds: Vec<Vec<Step>>,
+}
+
+impl Plan {
+    pub(super) fn generate(seed: u64, episode: u32) -> Self {
+        let random = &mut Random::new(seed, episode);
+        let mut plan = Self {
+            durability: random.pick([Durability::Async, Durability::SemiSync]),
+            conditions: Vec::new(),
+            rounds: Vec::new(),
+        };
+        let count = random.pick([1, 2, 2, 3]);
+        while plan.conditions.len() < count {
+            let step = condition(random);
+            if !plan.conditions.iter().any(|other| are_exclusive(step, *other)) {
+                plan.conditions.push(step);
+            }
+        }
+        // Steps that can make commits hang come last, because the statements of other steps would hang too.
+        plan.conditions.sort_by_key(|step| {
+            step.action.disables_site()
+                || matches!(step.action, Action::LockReplicationAccount | Action::ResetBinaryLogs)
+        });
+        for _ in 0..random.pick([1, 1, 2]) {
+            let mut steps = Vec::new();
+            if random.chance(35) {
+                steps.push(complication(random, plan.needs_new_group()));
+            }
+            steps.extend(trigger(random));
+            plan.rounds.push(steps);
+        }
+        if random.chance(60) {
+            plan.rounds.push(final_trigger(random));
+        }
+        plan
+    }
+
+    /// A reset of the binary log is hardest to detect in a group that has had only one primary and few transactions.
+    pub(super) fn needs_new_group(&self) -> bool {
+        self.steps().any(|step| step.action == Action::ResetBinaryLogs)
+    }
+
+    pub(super) fn leaves_group_changed(&self) -> bool {
+        self.steps().any(|step| step.action.is_permanent())
+    }
+
+    /// The time that the plan adds to each write to the API server.
+    pub(super) fn api_latency(&self) -> Duration {
+        let latency = |step: &Step| {
+            let Action::ApiLatency(ms) = step.action else {
+                return None;
+            };
+            Some(Duration::from_millis(ms))
+        };
+        self.steps().find_map(latency).unwrap_or_default()
+    }
+
+    fn steps(&self) -> impl Iterator<Item = &Step> {
+        self.conditions.iter().chain(self.rounds.iter().flatten())
+    }
+}
+
+fn condition(random: &mut Random) -> Step {
+    let replica = random.pick([Candidate, Candidate, DisasterRecovery]);
+    let choices = [
+        Action::Filter(random.pick(FILTERS)).at(replica),
+        Action::Filter(random.pick(FILTERS)).at(Candidate),
+        Action::SourceDelay.at(DisasterRecovery),
+        Action::Compression.at(replica),
+        Action::EventSchedulerOff.at(random.pick([Candidate, Candidate, Primary])),
+        Action::ExtraChannel.at(random.pick([Primary, Candidate])),
+        Action::NamedChannel.at(replica),
+        Action::DumpLocks.at(replica),
+        Action::Ddl.at(Primary),
+        Action::FlushLogs(random.pick(["SLOW", "ERROR", "ENGINE", "BINARY"])).at(Primary),
+        Action::PurgeBinaryLogs.at(Primary),
+        Action::ResetBinaryLogs.at(Primary),
+        Action::RotatePassword(random.pick([24, 48, 48])).at(Primary),
+        Action::LockReplicationAccount.at(Primary),
+        Action::StopThread(random.pick(["IO_THREAD", "SQL_THREAD"])).at(replica),
+        random.pick([Action::IdleRootSession, Action::IdleSessions]).at(Primary),
+        Action::PauseSite.at(random.pick([Candidate, DisasterRecovery])),
+        random.pick([Action::KillServer, Action::Isolate]).at(random.pick([
+            Candidate,
+            DisasterRecovery,
+            DisasterRecovery,
+        ])),
+        Action::ReplicaLatency(random.pick([250, 1000])).at(replica),
+        Action::NetworkLatency(35).at(Primary),
+        Action::ApiLatency(random.pick([200, 600, 1100])).at(Primary),
+    ];
+    random.pick(choices)
+}
+
+/// Each replica gets one condition at most: a second one could silently undo the first, as a restart removes a filter. No product
+/// could know afterwards that rows were skipped.
+fn are_exclusive(one: Step, other: Step) -> bool {
+    discriminant(&one.action) == discriminant(&other.action) || (one.role == other.role && one.role != Primary)
+}
+
+/// Something that happens just before a failover.
+fn complication(random: &mut Random, after_reset: bool) -> Step {
+    let controller = random.pick([
+        Program::TopologyManager,
+        Program::TopologyManager,
+        Program::StatusWriter,
+        Program::Fencer,
+        Program::LagWatcher,
+        Program::Promoter,
+        Program::Publisher,
+    ]);
+    // The group object is the only record of a reset, so no product could protect the rows if it were deleted then.
+    let deletion = if after_reset {
+        Action::DeleteLease
+    } else {
+        Action::ReapplyGroup
+    };
+    let choices = [
+        Action::KillController(controller).at(Primary).lasting(4),
+        Action::FreezeController(controller).at(Primary).lasting(6),
+        deletion.at(Primary),
+        Action::DeleteLease.at(Primary),
+        Action::KillSidecar.at(Candidate).lasting(4),
+        Action::GlobalReadLock.at(Primary).lasting(3),
+    ];
+    random.pick(choices)
+}
+
+/// Steps that provoke a failover. A server is never frozen while its sidecar is out too: the README exempts a frozen host from the
+/// promise of a single writer.
+fn trigger(random: &mut Random) -> Vec<Step> {
+    let primary = |action: Action| action.at(Primary);
+    match random.below(16) {
+        0..=5 => vec![Action::PlannedFailover.at(Candidate)],
+        6 | 7 => vec![primary(Action::KillServer)],
+        8 => vec![primary(Action::KillServer).lasting(5)],
+        9 => [Action::Isolate, Action::KillSidecar, Action::KillServer]
+            .map(primary)
+            .into(),
+        10 => vec![primary(Action::FreezeServer).lasting(random.pick([2, 15]))],
+        11 => vec![primary(Action::Isolate).lasting(8)],
+        12 => vec![primary(Action::Isolate)],
+        13 => vec![primary(Action::KillSidecar), primary(Action::Isolate)],
+        14 => vec![primary(random.pick([Action::KillSidecar, Action::FreezeSidecar]))],
+        _ => vec![primary(Action::CutReplicas)],
+    }
+}
+
+/// Tests the primary that the earlier rounds have chosen: whether it can hand over its role, be replaced, and fence itself.
+fn final_trigger(random: &mut Random) -> Vec<Step> {
+    match random.below(3) {
+        0 => vec![Action::PlannedFailover.at(Candidate)],
+        1 => vec![Action::KillServer.at(Primary)],
+        _ => vec![Action::KillSidecar.at(Primary), Action::Isolate.at(Primary)],
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "  durability: {}", self.durability)?;
+        for step in &self.conditions {
+            write!(formatter, "\n  first: {step}")?;
+        }
+        for (number, round) in (1..).zip(&self.rounds) {
+            let steps: Vec<String> = round.iter().map(ToString::to_string).collect();
+            write!(formatter, "\n  round {number}: {}", steps.join("; "))?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A plan depends on the seed and the episode, and on nothing else.
+    #[test]
+    fn plans_are_reproducible() {
+        let plans = |seed| (1..20).map(|episode| Plan::generate(seed, episode)).collect::<Vec<_>>();
+        assert_eq!(plans(7), plans(7));
+        assert_ne!(plans(7), plans(8));
+        assert_ne!(Plan::generate(7, 1), Plan::generate(7, 2));
+    }
+
+    /// No plan restarts a replica that has a filter, which would remove the only evidence of skipped rows.
+    #[test]
+    fn a_filtered_replica_is_not_restarted() {
+        for plan in (0..2000).map(|episode| Plan::generate(1, episode)) {
+            for filter in plan.steps().filter(|step| matches!(step.action, Action::Filter(_))) {
+                assert!(
+                    plan.steps().all(|step| *step != Action::KillServer.at(filter.role)),
+                    "{plan}"
+                );
+            }
+        }
+    }
+}

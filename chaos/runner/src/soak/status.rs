@@ -1,0 +1,168 @@
+//! Watches the group object. It is read as untyped JSON, so that the test works with earlier and later releases.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use bloodraven_types::annotation::PLANNED_FAILOVER;
+use futures::StreamExt;
+use kube::api::{Api, DynamicObject};
+use kube::runtime::{WatchStreamExt, watcher};
+use serde_json::Value;
+use tokio::task::JoinSet;
+
+/// One version of the group object; `null` while the object does not exist.
+#[derive(Clone, Default)]
+pub(super) struct Snapshot(Arc<Value>);
+
+impl Snapshot {
+    pub(super) fn json(&self) -> &Value {
+        &self.0
+    }
+
+    pub(super) fn text(&self, pointer: &str) -> Option<&str> {
+        self.0.pointer(pointer)?.as_str()
+    }
+
+    pub(super) fn emergency_id(&self) -> Option<&str> {
+        self.text("/status/emergency/runID")
+    }
+
+    /// Whether a planned failover was requested and has not got past admission.
+    pub(super) fn is_request_waiting(&self) -> bool {
+        let annotations = self.0.pointer("/metadata/annotations");
+        match self.text("/status/plannedFailover/phase") {
+            Some("Admitting" | "Deferred") => true,
+            Some("Succeeded" | "Failed") | None => annotations.is_some_and(|all| all.get(PLANNED_FAILOVER).is_some()),
+            Some(_) => false,
+        }
+    }
+
+    /// Whether a failover or a reclone is in progress.
+    pub(super) fn is_busy(&self) -> bool {
+        let is_running = |pointer| {
+            self.text(pointer)
+                .is_some_and(|phase| !matches!(phase, "Succeeded" | "Failed" | "Ended"))
+        };
+        let phases = [
+            "/status/plannedFailover/phase",
+            "/status/emergency/phase",
+            "/status/reclone/phase",
+        ];
+        self.is_request_waiting() || phases.into_iter().any(is_running)
+    }
+
+    pub(super) fn is_replicating(&self, name: &str) -> bool {
+        self.list("/status/sites").any(|site| {
+            site["name"] == name && site["replicating"] == true && site["sourceConvergenceState"] == "Converged"
+        })
+    }
+
+    /// The status's messages for administrators, one on each line.
+    pub(super) fn messages(&self) -> String {
+        let conditions = self.list("/status/conditions").map(|condition| &condition["message"]);
+        let emergency = self
+            .0
+            .pointer("/status/emergency")
+            .filter(|run| run["phase"] != "Ended");
+        let emergency = emergency
+            .into_iter()
+            .flat_map(|run| [&run["message"], &run["waitDetail"]]);
+        let sites = self.list("/status/sites").flat_map(|site| {
+            let problems = site["problems"].as_array().into_iter().flatten();
+            let own = [&site["message"], &site["semiSyncProblem"], &site["sidecarProblem"]];
+            own.into_iter().chain(problems.map(|problem| &problem["message"]))
+        });
+        let messages = emergency.chain(conditions).chain(sites).filter_map(Value::as_str);
+        messages
+            .filter(|message| !message.is_empty())
+            .collect::<Vec<_>>()
+            .join("\n")
+    }
+
+    fn is_ready(&self) -> bool {
+        self.list("/status/conditions")
+            .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+    }
+
+    fn list(&self, pointer: &str) -> impl Iterator<Item = &Value> {
+        self.0.pointer(pointer).and_then(Value::as_array).into_iter().flatten()
+    }
+}
+
+/// Follows the only group of a namespace until it is dropped.
+pub(super) struct GroupWatch {
+    seen: Arc<Mutex<Seen>>,
+    _task: JoinSet<()>,
+}
+
+#[derive(Default)]
+struct Seen {
+    latest: Snapshot,
+    ready_since: Option<Instant>,
+    /// The last `gtidExecuted` of each site. The status drops it when the site becomes unreachable.
+    published_gtids: BTreeMap<String, String>,
+    history: Vec<(Instant, Snapshot)>,
+}
+
+impl GroupWatch {
+    pub(super) fn start(groups: Api<DynamicObject>) -> Self {
+        let seen = Arc::new(Mutex::new(Seen::default()));
+        let shared = Arc::clone(&seen);
+        let mut events = watcher(groups, watcher::Config::default()).default_backoff().boxed();
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            while let Some(event) = events.next().await {
+                let json = match event {
+                    Ok(watcher::Event::Apply(mut group) | watcher::Event::InitApply(mut group)) => {
+                        group.metadata.managed_fields = None;
+                        serde_json::to_value(group).unwrap_or_default()
+                    }
+                    Ok(watcher::Event::Delete(_)) => Value::Null,
+                    // The watcher reconnects after an error.
+                    Ok(watcher::Event::Init | watcher::Event::InitDone) | Err(_) => continue,
+                };
+                lock(&shared).update(Snapshot(Arc::new(json)));
+            }
+        });
+        Self { seen, _task: task }
+    }
+
+    pub(super) fn latest(&self) -> Snapshot {
+        lock(&self.seen).latest.clone()
+    }
+
+    pub(super) fn ready_since(&self) -> Option<Instant> {
+        lock(&self.seen).ready_since
+    }
+
+    pub(super) fn published_gtids(&self, site: &str) -> Option<String> {
+        lock(&self.seen).published_gtids.get(site).cloned()
+    }
+
+    /// All versions since the previous call.
+    pub(super) fn take_history(&self) -> Vec<(Instant, Snapshot)> {
+        std::mem::take(&mut lock(&self.seen).history)
+    }
+}
+
+impl Seen {
+    fn update(&mut self, group: Snapshot) {
+        let now = Instant::now();
+        self.ready_since = group.is_ready().then(|| self.ready_since.unwrap_or(now));
+        if group.json().is_null() {
+            self.published_gtids.clear();
+        }
+        for site in group.list("/status/sites") {
+            if let (Some(name), Some(gtids)) = (site["name"].as_str(), site["gtidExecuted"].as_str()) {
+                self.published_gtids.insert(name.to_owned(), gtids.to_owned());
+            }
+        }
+        self.history.push((now, group.clone()));
+        self.latest = group;
+    }
+}
+
+fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
+    seen.lock().unwrap_or_else(PoisonError::into_inner)
+}

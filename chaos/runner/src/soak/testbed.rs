@@ -1,0 +1,203 @@
+//! A running group with its clients, and access to it. Every call has a time limit, because the servers may be frozen or blocked.
+
+use std::collections::{BTreeSet, HashMap};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context;
+use bloodraven_stack::lab::SiteRole;
+use bloodraven_stack::{Stack, StackOptions};
+use bloodraven_types::words::Durability;
+use kube::ResourceExt;
+use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams};
+use mysql_async::prelude::{FromRow, Queryable};
+use serde_json::json;
+use tokio::net::TcpSocket;
+
+use super::status::GroupWatch;
+use super::step::Role;
+use super::workload::{self, TABLES, Workload};
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Where the product under test is.
+pub(super) struct Product {
+    pub(super) programs: PathBuf,
+    pub(super) checkout: PathBuf,
+}
+
+/// Everything stops when this is dropped.
+pub(super) struct Testbed {
+    pub(super) workload: Workload,
+    pub(super) group: GroupWatch,
+    pub(super) stack: Stack,
+    client: kube::Client,
+    /// Bound and not listening, so that it refuses connections and no other process can get the port.
+    closed_port: TcpSocket,
+}
+
+/// The result of a `kubectl bloodraven` command.
+pub(super) struct PluginOutput {
+    pub(super) succeeded: bool,
+    pub(super) text: String,
+}
+
+impl Testbed {
+    /// Starts a group with sidecars, guards and the write lease, and its clients.
+    pub(super) async fn start(product: &Product, durability: Durability) -> anyhow::Result<Self> {
+        // A fenced source waits five minutes for its target by default, which would be a promised outage. A drain that runs into
+        // its limit is a fault, and has to last longer than any outage that the oracles accept.
+        let limits = json!({ "maxLagWait": "10s", "drainTimeout": "2m" });
+        let mut options = StackOptions::for_test("soak")
+            .with_sidecars()
+            .with_network()
+            .with_api_faults()
+            .with_own_users()
+            .with_spec("durability", json!(durability))
+            .with_spec("plannedFailover", limits);
+        options.program_dir = Some(product.programs.clone());
+        options.checkout = Some(product.checkout.clone());
+        options.lab.single_nats = true;
+        // Room for the idle sessions, and for commits that hang after their clients have given up.
+        options.lab.mysqld_config.push("max_connections=400".to_owned());
+        let stack = Box::pin(Stack::up(options)).await?;
+        let primary = stack.settled().await?;
+        execute(&stack, &primary, &workload::schema(&stack.lab().credentials().app.user)).await?;
+
+        let client = stack.lab().kube_client("admin").await?;
+        let closed_port = TcpSocket::new_v4()?;
+        closed_port.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
+        Ok(Self {
+            workload: Workload::start(&stack),
+            group: GroupWatch::start(groups(&client, &stack)),
+            stack,
+            client,
+            closed_port,
+        })
+    }
+
+    pub(super) fn group_name(&self) -> &str {
+        &self.stack.key().name
+    }
+
+    pub(super) fn groups(&self) -> Api<DynamicObject> {
+        groups(&self.client, &self.stack)
+    }
+
+    pub(super) fn closed_address(&self) -> anyhow::Result<SocketAddr> {
+        Ok(self.closed_port.local_addr()?)
+    }
+
+    pub(super) fn sites(&self) -> Vec<String> {
+        self.stack.lab().sites().iter().map(|node| node.site.clone()).collect()
+    }
+
+    /// The site that has this role now. The primary is the site that last acknowledged a write through the Service.
+    pub(super) fn site(&self, role: Role) -> anyhow::Result<String> {
+        let nodes = self.stack.lab().sites();
+        let primary = self.workload.last_service_commit().map(|commit| commit.site);
+        let primary = primary.as_deref().or(nodes.first().map(|node| node.site.as_str()));
+        let node = nodes.iter().find(|node| match role {
+            Role::Primary => Some(node.site.as_str()) == primary,
+            Role::Candidate => Some(node.site.as_str()) != primary && node.role == SiteRole::PrimaryCandidate,
+            Role::DisasterRecovery => node.role == SiteRole::DisasterRecovery,
+        });
+        Ok(node
+            .with_context(|| format!("no site has the role {role:?}"))?
+            .site
+            .clone())
+    }
+
+    /// Changes `spec.durability`, and waits until it is in effect and the group is healthy.
+    pub(super) async fn set_durability(&self, durability: Durability) -> anyhow::Result<()> {
+        let patch = Patch::Merge(json!({ "spec": { "durability": durability } }));
+        limited(self.groups().patch(self.group_name(), &PatchParams::default(), &patch)).await?;
+        self.stack.settled().await?;
+        Ok(())
+    }
+
+    /// Runs statements as root, in one session.
+    pub(super) async fn execute(&self, site: &str, statements: &[impl AsRef<str>]) -> anyhow::Result<()> {
+        execute(&self.stack, site, statements).await
+    }
+
+    pub(super) async fn query<T: FromRow + Send + 'static>(&self, site: &str, query: &str) -> anyhow::Result<Vec<T>> {
+        let mut root = limited(self.stack.lab().mysql(site)).await?;
+        limited(root.query(query))
+            .await
+            .with_context(|| format!("{query} on {site}"))
+    }
+
+    /// The payload of every row of the workload at a site, by table and id.
+    pub(super) async fn stored_rows(&self, site: &str) -> anyhow::Result<HashMap<(&'static str, u64), String>> {
+        let mut stored = HashMap::new();
+        for table in TABLES {
+            let rows: Vec<(u64, String)> = self.query(site, &format!("SELECT id, payload FROM {table}")).await?;
+            stored.extend(rows.into_iter().map(|(id, payload)| ((table, id), payload)));
+        }
+        Ok(stored)
+    }
+
+    pub(super) async fn plugin(&self, arguments: &[impl AsRef<str>]) -> anyhow::Result<PluginOutput> {
+        let mut command = self.stack.kubectl_command()?;
+        command.arg("bloodraven").args(arguments.iter().map(AsRef::as_ref));
+        let output = limited(command.output()).await.context("running kubectl bloodraven")?;
+        Ok(PluginOutput {
+            succeeded: output.status.success(),
+            text: String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
+                .trim()
+                .to_owned(),
+        })
+    }
+
+    pub(super) async fn events(&self, parameters: &ListParams) -> anyhow::Result<Vec<DynamicObject>> {
+        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("", "v1", "Event"));
+        let events: Api<DynamicObject> =
+            Api::namespaced_with(self.client.clone(), &self.stack.key().namespace, &resource);
+        Ok(limited(events.list(parameters)).await.context("listing Events")?.items)
+    }
+
+    /// The resource versions of all `DataLossDetected` Events. An Event that is repeated gets a new version.
+    pub(super) async fn loss_reports(&self) -> anyhow::Result<BTreeSet<String>> {
+        let events = self
+            .events(&ListParams::default().fields("reason=DataLossDetected"))
+            .await?;
+        Ok(events.iter().filter_map(ResourceExt::resource_version).collect())
+    }
+
+    /// The log files of the controllers, the sidecars and the MySQL servers, each with a unique name.
+    pub(super) fn log_files(&self) -> Vec<(String, PathBuf)> {
+        let is_log = |path: &Path| path.extension().is_some_and(|extension| extension == "log");
+        let entries = std::fs::read_dir(self.stack.dir()).into_iter().flatten().flatten();
+        let programs = entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()));
+        let servers = self.stack.lab().sites().iter();
+        let servers = servers.map(|node| (format!("mysqld-{}.log", node.site), node.log.clone()));
+        programs.filter(|(_, path)| is_log(path)).chain(servers).collect()
+    }
+}
+
+/// Gives up on a call that takes too long.
+pub(super) async fn limited<T, E: Into<anyhow::Error>>(call: impl Future<Output = Result<T, E>>) -> anyhow::Result<T> {
+    let result = tokio::time::timeout(CALL_TIMEOUT, Box::pin(call)).await;
+    result
+        .with_context(|| format!("no response within {CALL_TIMEOUT:?}"))?
+        .map_err(Into::into)
+}
+
+async fn execute(stack: &Stack, site: &str, statements: &[impl AsRef<str>]) -> anyhow::Result<()> {
+    let mut root = limited(stack.lab().mysql(site)).await?;
+    for statement in statements.iter().map(AsRef::as_ref) {
+        // The rest of a statement may contain a password.
+        let start = || statement.split(' ').take(3).collect::<Vec<_>>().join(" ");
+        limited(root.query_drop(statement))
+            .await
+            .with_context(|| format!("{} on {site}", start()))?;
+    }
+    Ok(())
+}
+
+fn groups(client: &kube::Client, stack: &Stack) -> Api<DynamicObject> {
+    let resource = ApiResource::erase::<bloodraven_crd::MysqlFailoverGroup>(&());
+    Api::namespaced_with(client.clone(), &stack.key().namespace, &resource)
+}

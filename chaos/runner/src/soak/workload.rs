@@ -1,0 +1,197 @@
+//! The application: one client that writes through the Service, and one for each site that writes there directly. The direct
+//! clients would find a second writer, whichever site the Service selects.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use bloodraven_stack::Stack;
+use bloodraven_stack::lab::MysqlAccount;
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Opts, OptsBuilder};
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+/// Rows go to these tables in turn. They are in several schemas, so that a filter can skip some of them.
+pub(super) const TABLES: [&str; 4] = ["app.orders", "app.audit_log", "billing.invoices", "crm.contacts"];
+
+const SERVICE_WRITE_INTERVAL: Duration = Duration::from_millis(100);
+const DIRECT_WRITE_INTERVAL: Duration = Duration::from_millis(200);
+/// Two direct clients are refused all the time, and each attempt costs a new connection.
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(400);
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// A row, whose table and content follow from its id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Row {
+    pub(super) id: u64,
+}
+
+impl Row {
+    pub(super) fn table(self) -> &'static str {
+        let index = usize::try_from(self.id).unwrap_or_default() % TABLES.len();
+        TABLES.get(index).copied().unwrap_or_default()
+    }
+
+    pub(super) fn payload(self) -> String {
+        format!("{:016x}", self.id.wrapping_mul(0x9e37_79b9_7f4a_7c15))
+    }
+}
+
+/// An insert that a server acknowledged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Commit {
+    pub(super) row: Row,
+    pub(super) site: Arc<str>,
+    /// Identifies the connection.
+    pub(super) session: u64,
+    pub(super) sent: Instant,
+    pub(super) acknowledged: Instant,
+}
+
+/// The running clients. They stop when this is dropped.
+pub(super) struct Workload {
+    shared: Arc<Shared>,
+    _clients: JoinSet<()>,
+}
+
+struct Shared {
+    /// Site names by `server_id`.
+    sites: Vec<(u32, Arc<str>)>,
+    next_row: AtomicU64,
+    next_session: AtomicU64,
+    record: Mutex<Record>,
+}
+
+#[derive(Default)]
+struct Record {
+    commits: Vec<Commit>,
+    last_through_service: Option<Commit>,
+}
+
+/// The statements that create the tables and let `user` write to them.
+pub(super) fn schema(user: &str) -> Vec<String> {
+    let for_table = |table: &str| {
+        let schema = table.split('.').next().unwrap_or_default();
+        [
+            format!("CREATE DATABASE IF NOT EXISTS {schema}"),
+            format!("GRANT ALL ON {schema}.* TO '{user}'@'%'"),
+            format!("CREATE TABLE {table} (id BIGINT UNSIGNED PRIMARY KEY, payload CHAR(16) NOT NULL)"),
+        ]
+    };
+    TABLES.into_iter().flat_map(for_table).collect()
+}
+
+impl Workload {
+    pub(super) fn start(stack: &Stack) -> Self {
+        let nodes = stack.lab().sites();
+        let shared = Arc::new(Shared {
+            sites: nodes
+                .iter()
+                .map(|node| (node.server_id, node.site.as_str().into()))
+                .collect(),
+            next_row: AtomicU64::new(1),
+            next_session: AtomicU64::new(1),
+            record: Mutex::default(),
+        });
+        let direct = nodes.iter().map(|node| (node.address(), false));
+        let mut clients = JoinSet::new();
+        for (address, uses_service) in direct.chain([(stack.service(), true)]) {
+            let options = OptsBuilder::from_opts(stack.lab().mysql_opts_at(address, MysqlAccount::App));
+            let client = Client {
+                // With these two given, connecting takes one query less.
+                options: options
+                    .max_allowed_packet(Some(1 << 24))
+                    .wait_timeout(Some(28_800))
+                    .into(),
+                uses_service,
+                shared: Arc::clone(&shared),
+            };
+            clients.spawn(client.run());
+        }
+        Self {
+            shared,
+            _clients: clients,
+        }
+    }
+
+    /// All commits so far. Those of one session are in order.
+    pub(super) fn commits(&self) -> Vec<Commit> {
+        self.shared.record().commits.clone()
+    }
+
+    pub(super) fn last_service_commit(&self) -> Option<Commit> {
+        self.shared.record().last_through_service.clone()
+    }
+
+    /// Stops expecting rows whose loss was permitted and reported.
+    pub(super) fn forget(&self, lost: &[Commit]) {
+        let commits = &mut self.shared.record().commits;
+        commits.retain(|commit| lost.iter().all(|lost| lost.row != commit.row));
+    }
+}
+
+impl Shared {
+    fn record(&self) -> MutexGuard<'_, Record> {
+        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+struct Client {
+    options: Opts,
+    uses_service: bool,
+    shared: Arc<Shared>,
+}
+
+impl Client {
+    async fn run(self) {
+        loop {
+            self.write_until_error().await;
+            tokio::time::sleep(RECONNECT_INTERVAL).await;
+        }
+    }
+
+    /// A write that fails or times out promised nothing, so it is neither recorded nor repeated.
+    async fn write_until_error(&self) -> Option<()> {
+        let mut conn = timeout(STATEMENT_TIMEOUT, Conn::new(self.options.clone()))
+            .await
+            .ok()?
+            .ok()?;
+        let identify = conn.query_first("SELECT @@server_id");
+        let server_id: u32 = timeout(STATEMENT_TIMEOUT, identify).await.ok()?.ok()??;
+        let (_, site) = self.shared.sites.iter().find(|(id, _)| *id == server_id)?;
+        let session = self.shared.next_session.fetch_add(1, Ordering::Relaxed);
+        let mut ticks = interval(if self.uses_service {
+            SERVICE_WRITE_INTERVAL
+        } else {
+            DIRECT_WRITE_INTERVAL
+        });
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let row = Row {
+                id: self.shared.next_row.fetch_add(1, Ordering::Relaxed),
+            };
+            let insert = format!(
+                "INSERT INTO {} (id, payload) VALUES ({}, '{}')",
+                row.table(),
+                row.id,
+                row.payload()
+            );
+            let sent = Instant::now();
+            timeout(STATEMENT_TIMEOUT, conn.query_drop(insert)).await.ok()?.ok()?;
+            let commit = Commit {
+                row,
+                site: Arc::clone(site),
+                session,
+                sent,
+                acknowledged: Instant::now(),
+            };
+            let mut record = self.shared.record();
+            if self.uses_service {
+                record.last_through_service = Some(commit.clone());
+            }
+            record.commits.push(commit);
+        }
+    }
+}
