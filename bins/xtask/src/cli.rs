@@ -49,7 +49,7 @@ pub enum Verb {
     },
     /// Runs every test, cheap levels first, and says how many ran at each level.
     Test(Test),
-    /// Demonstrates planned failovers on real servers while an application writes, and judges them.
+    /// Demonstrates planned failovers and an emergency failover on real servers while an application writes, and judges them.
     Demo(Demo),
     /// Builds the container image with every program.
     Images(Images),
@@ -219,6 +219,9 @@ pub struct Demo {
     /// Moves MySQL alone: no cache and no sessions in one.
     #[arg(long)]
     pub without_cache: bool,
+    /// Runs without sidecars, guards and the write lease, and therefore without the emergency failover.
+    #[arg(long)]
+    pub without_sidecars: bool,
     /// Uses optimised programs.
     #[arg(long)]
     pub release: bool,

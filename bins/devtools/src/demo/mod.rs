@@ -1,10 +1,11 @@
-//! `cargo xtask demo`: planned failovers on real servers while an application writes, and the ledger's verdict.
+//! `cargo xtask demo`: planned failovers and an emergency failover on real servers while an application writes, and the ledger's verdict.
 //!
 //! ```text
 //! (xtask: install, build) ─► stack up ─► writers ─► kubectl annotate: iad ─► pdx ─► kubectl bloodraven promote: pdx ─► iad ─► …
-//!   ─► timelines from the records on the bus ─► the ledger's verdict ─► down
+//!   ─► SIGKILL for the primary ─► timelines from the records on the bus ─► the ledger's verdict ─► down
 //! ```
 
+mod emergency;
 mod outcome;
 mod play;
 mod story;
@@ -12,6 +13,7 @@ mod story;
 use std::path::Path;
 
 use anyhow::{Context, bail};
+use bloodraven_stack::lab::ProcessName;
 use bloodraven_xtask::Workspace;
 use bloodraven_xtask::cli::Demo;
 use tokio::signal::unix::{SignalKind, signal};
@@ -35,6 +37,9 @@ pub(crate) fn run(workspace: &Workspace, options: &Demo) -> anyhow::Result<()> {
             write(&outcome, path)?;
         }
         if options.keep {
+            if let Some(emergency) = &outcome.emergency {
+                stack.lab().start(&ProcessName::mysql(&emergency.source)).await?;
+            }
             story::kept(&stack)?;
             interruption().await?;
         }

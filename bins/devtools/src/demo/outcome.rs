@@ -1,6 +1,7 @@
 //! What a demonstration came to, as it is written to a file, and what it is worth.
 
 use anyhow::bail;
+use bloodraven_stack::Drill;
 use bloodraven_stack::ledger_report::Report;
 use serde::Serialize;
 
@@ -9,6 +10,9 @@ use serde::Serialize;
 pub(crate) struct Outcome {
     /// The runs in order.
     pub(crate) runs: Vec<RunOutcome>,
+    /// The emergency failover after the planned ones; absent with `--without-sidecars`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) emergency: Option<Drill>,
     /// What became of the sessions in the cache, when there was one.
     pub(crate) cache: Option<CacheOutcome>,
     /// The verdict on the writes.
@@ -182,6 +186,7 @@ mod tests {
         };
         Outcome {
             runs,
+            emergency: None,
             cache: Some(cache),
             ledger,
             reasons,

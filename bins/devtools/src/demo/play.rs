@@ -15,14 +15,14 @@ use bloodraven_xtask::pulse::Pulse;
 use serde_json::json;
 
 use super::outcome::{CacheOutcome, LedgerOutcome, Outcome, PhaseOutcome, RunOutcome};
-use super::story;
+use super::{emergency, story};
 
 /// How many writes are acknowledged before the first run and between two runs, so that each run meets steady traffic.
-const WRITES_BETWEEN: u64 = 400;
+pub(super) const WRITES_BETWEEN: u64 = 400;
 /// How many writes the ledger has at least in the end.
 const WRITES_IN_ALL: u64 = 2_500;
 /// How long a run may take; without trouble it takes a second or two.
-const RUN_BUDGET: Duration = Duration::from_secs(120);
+pub(super) const RUN_BUDGET: Duration = Duration::from_secs(120);
 /// How long the writers may take for their next writes.
 const WRITE_BUDGET: Duration = Duration::from_secs(60);
 /// Pause between two looks at the writers' count.
@@ -71,7 +71,22 @@ pub(crate) async fn play(workspace: &Workspace, programs: PathBuf, options: &Dem
     let missing = WRITES_IN_ALL.saturating_sub(ledger.running.acknowledged());
     writes(&ledger, missing).await?;
 
-    let outcome = judge(&stack, (ledger, sessions), (&played, keys_before)).await?;
+    // Only planned failovers promise to keep the cache's sessions, so they are counted before the emergency failover.
+    let cache = match sessions {
+        None => None,
+        Some(sessions) => {
+            let leading = stack.active_site().await?;
+            let sessions = sessions.stop(&stack, &leading).await?;
+            let engine = engine(&stack.record().await?, &leading)?;
+            Some(cache_outcome(engine, keys_before, &sessions, &played))
+        }
+    };
+    let emergency = match options.without_sidecars {
+        true => None,
+        false => Some(emergency::kill_primary(&stack, &ledger).await?),
+    };
+
+    let outcome = judge(&stack, ledger, &played, cache, emergency).await?;
     Ok((stack, outcome))
 }
 
@@ -86,8 +101,15 @@ async fn start(workspace: &Workspace, programs: PathBuf, options: &Demo) -> anyh
     if !options.without_cache {
         stack_options = stack_options.with_cache(CacheProgram::Valkey, json!({ "onSyncTimeout": "Fail" }));
     }
+    if !options.without_sidecars {
+        stack_options = stack_options.with_sidecars();
+    }
     let pulse = Pulse::begin("starting them");
     let stack = Box::pin(Stack::up(stack_options)).await?;
+    if !options.without_sidecars {
+        stack.settled().await?;
+        println!("each server has a sidecar and a guard, and the primary holds the write lease");
+    }
     drop(pulse);
     println!(
         "all of it is up after {:.1?}; its files are in {}",
@@ -100,20 +122,17 @@ async fn start(workspace: &Workspace, programs: PathBuf, options: &Demo) -> anyh
 /// Compares what was acknowledged with what is there, and says what came of it.
 async fn judge(
     stack: &Stack,
-    (ledger, sessions): (RunningLedger, Option<SessionWriter>),
-    (played, keys_before): (&[Played], u64),
+    ledger: RunningLedger,
+    played: &[Played],
+    cache: Option<CacheOutcome>,
+    emergency: Option<emergency::Completed>,
 ) -> anyhow::Result<Outcome> {
     let pulse = Pulse::begin("comparing what was acknowledged with what is there");
-    let leading = stack.active_site().await?;
-    let cache = match sessions {
-        None => None,
-        Some(sessions) => {
-            let sessions = sessions.stop(stack, &leading).await?;
-            let engine = engine(&stack.record().await?, &leading)?;
-            Some(cache_outcome(engine, keys_before, &sessions, played))
-        }
-    };
-    let report = stack.judge(ledger).await?;
+    let active = stack.active_site().await?;
+    let killed = emergency.as_ref().map(emergency::Completed::killed_site);
+    let sites = stack.lab().sites().iter().map(|node| node.site.as_str());
+    let replicas: Vec<&str> = sites.filter(|site| *site != active && Some(*site) != killed).collect();
+    let report = stack.judge_by(ledger, &active, &replicas).await?;
     drop(pulse);
     let runs = played
         .iter()
@@ -125,6 +144,7 @@ async fn judge(
     }
     let outcome = Outcome {
         runs,
+        emergency: emergency.map(|emergency| emergency.measure(&report)).transpose()?,
         cache,
         ledger: LedgerOutcome::from(&report),
         reasons: report.reasons.clone(),
@@ -178,7 +198,7 @@ async fn promote(stack: &Stack, target: &str) -> anyhow::Result<Asked> {
 }
 
 /// Waits until `count` more writes are acknowledged.
-async fn writes(ledger: &RunningLedger, count: u64) -> anyhow::Result<()> {
+pub(super) async fn writes(ledger: &RunningLedger, count: u64) -> anyhow::Result<()> {
     let _pulse = Pulse::begin("waiting for writes");
     let wanted = ledger.running.acknowledged() + count;
     let started = Instant::now();

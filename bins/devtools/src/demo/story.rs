@@ -1,7 +1,7 @@
 //! What the demonstration says while it goes on.
 
 use bloodraven_stack::ledger_report::Report;
-use bloodraven_stack::{Stack, Timeline};
+use bloodraven_stack::{Drill, Stack, Timeline};
 
 use super::outcome::{Outcome, RunOutcome};
 
@@ -52,6 +52,15 @@ pub(crate) fn verdict(outcome: &Outcome, report: &Report) {
         if let Some(added) = outcome.added_by_cache() {
             println!("of which the cache took {added:.0} ms in the median; --without-cache leaves it out");
         }
+    }
+    if let Some(emergency) = &outcome.emergency {
+        let Drill {
+            source,
+            target,
+            outage_ms,
+            ..
+        } = emergency;
+        println!("write outage of the emergency failover from {source} to {target}: {outage_ms:.1} ms");
     }
 }
 
