@@ -284,6 +284,20 @@ spec:
                   maxLagSeconds: 300
                 description: How far behind a replica may be.
                 properties:
+                  maxCommitStallSeconds:
+                    description: |-
+                      How long commits may hang on the primary, in seconds, before an emergency failover moves the role to a site that can commit. The
+                      default is 10, and 0 only reports the problem.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  maxDataLossSeconds:
+                    description: |-
+                      The most seconds of writes that an emergency failover may lose automatically. If the best candidate is further behind the lost
+                      primary, the failover waits for `kubectl bloodraven choose`. By default there is no limit.
+                    format: int64
+                    minimum: 0
+                    type: integer
                   maxLagSeconds:
                     default: 300
                     description: >-
@@ -787,6 +801,13 @@ spec:
                           description: Its server; absent when it did not answer.
                           format: uuid
                           type: string
+                        sourceDelaySeconds:
+                          description: >-
+                            Its `SOURCE_DELAY` before this failover, in seconds. If the failover has to
+                            suspend the delay, it restores this value.
+                          format: int64
+                          minimum: 0
+                          type: integer
                         transactionCount:
                           description: How many transactions it has received or executed.
                           format: int64
@@ -813,6 +834,11 @@ spec:
                     description: When the claim was taken.
                     format: date-time
                     type: string
+                  commitsBlocked:
+                    description: >-
+                      Whether the primary responded but its commits hung. `cause` is then that of a
+                      group without a writer.
+                    type: boolean
                   dns:
                     description: The publication in DNS.
                     properties:
@@ -918,6 +944,16 @@ spec:
                   leftBehind:
                     description: What other servers that answered have, and the target has not.
                     type: string
+                  lostGtid:
+                    description: |-
+                      The transactions that the former primary or another site is known to have had, and that the promoted site lacks. Omitted when the
+                      set is very long.
+                    type: string
+                  lostTransactionCount:
+                    description: How many transactions that is.
+                    format: int64
+                    minimum: 0
+                    type: integer
                   message:
                     description: One sentence for people.
                     type: string
@@ -1477,6 +1513,11 @@ spec:
                           - ProgramSilent
                           - NotVisible
                           type: string
+                        code:
+                          description: >-
+                            The code of the site's problem, if the finding is one of
+                            `status.sites[].problems`.
+                          type: string
                         detail:
                           description: What was found; the same text for as long as it is the same thing.
                           type: string
@@ -1714,6 +1755,14 @@ spec:
                       description: A site of a group, as `spec.sites[].name` says it.
                       type: string
                     type: array
+                  excluded:
+                    description: |-
+                      The sites that cannot acknowledge, and whose earlier acknowledgements other sites cover. An emergency failover does not wait for
+                      these. It counts every other PrimaryCandidate and DisasterRecovery site as a possible acknowledger.
+                    items:
+                      description: A site of a group, as `spec.sites[].name` says it.
+                      type: string
+                    type: array
                   inForce:
                     description: The primary whose commits were seen to wait; absent while that is not proven.
                     properties:
@@ -1767,6 +1816,47 @@ spec:
                     name:
                       description: The site.
                       type: string
+                    problems:
+                      description: >-
+                        The problems that keep the site from doing a job in the group, each with its
+                        fix.
+                      items:
+                        description: One problem of a site.
+                        properties:
+                          code:
+                            description: The kind of problem, in CamelCase. Later releases may add codes.
+                            type: string
+                          message:
+                            description: The problem, the evidence and the fix.
+                            type: string
+                          since:
+                            description: >-
+                              When it was first seen. Only set for a problem that one probe of the server
+                              cannot rule out.
+                            format: date-time
+                            type: string
+                          transactionCount:
+                            description: "For a setting that skips changes: how many transactions the site had executed before the setting took effect."
+                            format: int64
+                            minimum: 0
+                            type: integer
+                          unfitFor:
+                            description: The jobs that the site cannot do because of it.
+                            items:
+                              description: A job that a failover or a repair can give to a site.
+                              enum:
+                              - Source
+                              - Target
+                              - Replica
+                              - Acknowledger
+                              - Donor
+                              type: string
+                            type: array
+                        required:
+                        - code
+                        - message
+                        type: object
+                      type: array
                     recoveryState:
                       description: >-
                         How far the return of a former primary has come
@@ -1780,7 +1870,7 @@ spec:
                       description: Whether both replication threads run.
                       type: boolean
                     secondsBehindSource:
-                      description: The replica's own estimate of its lag, in seconds.
+                      description: "The replica's lag in seconds: its own estimate, or the age of the oldest transaction that it has not received, if that is more."
                       format: int64
                       minimum: 0
                       type: integer
@@ -1824,6 +1914,11 @@ spec:
                       - Pending
                       - Blocked
                       type: string
+                    sourceDelaySeconds:
+                      description: The intended lag of a delayed replica (`SOURCE_DELAY`), in seconds.
+                      format: int64
+                      minimum: 0
+                      type: integer
                     sourceHost:
                       description: Whom it replicates from, `host:port`.
                       type: string
@@ -1836,6 +1931,11 @@ spec:
                       - unreachable
                       - saturated
                       type: string
+                    topologyGeneration:
+                      description: "`status.topologyGeneration` when the last successful probe began."
+                      format: int64
+                      minimum: 0
+                      type: integer
                   required:
                   - name
                   - state

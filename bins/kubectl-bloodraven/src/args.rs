@@ -66,6 +66,23 @@ pub(crate) enum Verb {
     /// Never for the primary. Exit codes: 0 asked for or under way, 1 refused, 64 wrong usage, 69 the API server did not answer or
     /// refused.
     Reclone(Reclone),
+    /// Pause a site, to work on it by hand.
+    ///
+    /// A paused site is not repaired, promoted, read from or counted as an acknowledger. It is still fenced if it is writable, and the other
+    /// sites still fail over. Exit codes: 0 paused, 1 refused, 64 wrong usage, 69 the API server did not answer or refused.
+    Pause(OneSite),
+
+    /// Return a paused site to service.
+    ///
+    /// Exit codes: 0 resumed or not paused, 1 unknown site, 64 wrong usage, 69 the API server did not answer or refused.
+    Resume(OneSite),
+
+    /// Accept the data of a site that may differ from the primary's, instead of recloning it.
+    ///
+    /// Use it after you have removed a replication filter or reset GTIDs, and compared the data. Exit codes: 0 accepted, 1 nothing to accept,
+    /// 64 wrong usage, 69 the API server did not answer or refused.
+    AcceptData(OneSite),
+
     /// Takes the group's claim for an update, a restore or another work on its sites, or renews it.
     ///
     /// While it is held no planned failover starts, and nothing else takes the claim. Exit codes: 0 claimed or renewed, 1
@@ -171,6 +188,15 @@ pub(crate) struct Choose {
     /// Accepts the loss that the same command names without this.
     #[arg(long)]
     pub(crate) accept_loss: bool,
+}
+
+/// `pause`, `resume` and `accept-data`.
+#[derive(Debug, Args)]
+pub(crate) struct OneSite {
+    /// The group.
+    pub(crate) group: String,
+    /// The site.
+    pub(crate) site: String,
 }
 
 /// `explain`.

@@ -78,8 +78,12 @@ pub(crate) fn judge(group: &Group, site: &SiteName) -> Result<Choice, String> {
             | EmergencyWaitReason::RelayNotApplied
             | EmergencyWaitReason::InvalidGTID,
         ) => alone(run, site),
-        // The target applies what it has received, which may take an hour.
-        None if run.phase == EmergencyPhase::DrainingRelay => alone(run, site),
+        Some(EmergencyWaitReason::LeaseUnreachable) => {
+"whatever only the former primary has. Without a write Lease, confirm only if every unreachable server is stopped or has its sidecar \
+             and guard".to_owned()
+}
+// The target applies what it has received, which may take an hour.
+None if run.phase == EmergencyPhase::DrainingRelay => alone(run, site),
         Some(reason) => {
             return Err(format!(
                 "the emergency waits for {reason}, which no choice ends; see: kubectl bloodraven explain {}",
@@ -102,6 +106,10 @@ pub(crate) fn judge(group: &Group, site: &SiteName) -> Result<Choice, String> {
 /// What each other site alone has, and what the chosen one is known to lack.
 fn alone(run: &EmergencyFailover, chosen: &SiteName) -> String {
     let others = run.candidates.iter().filter(|other| other.name != *chosen);
+    let stale = run
+        .wait_detail
+        .clone()
+        .filter(|_| run.wait_reason == Some(EmergencyWaitReason::IncomparableCandidates));
     let lacks = run.candidates.iter().filter(|candidate| candidate.name == *chosen);
     let lacks = lacks.filter(|candidate| candidate.reason == Some(Unpromotable::Recloning));
     let counts = |name: &SiteName| {
@@ -122,7 +130,11 @@ fn alone(run: &EmergencyFailover, chosen: &SiteName) -> String {
         .chain(others.filter_map(extra))
         .chain(ahead)
         .collect();
-    losses.join("; ")
+    // No site that responds has what a stale candidate lacks, so only the wait's detail names it.
+    match stale.filter(|_| losses.is_empty()) {
+        Some(detail) => format!("what the failover waits for ({detail})"),
+        None => losses.join("; "),
+    }
 }
 
 fn extra(site: &CandidateStatus) -> Option<String> {

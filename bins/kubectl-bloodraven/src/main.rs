@@ -33,6 +33,7 @@ mod render;
 mod request;
 mod runs;
 mod servers;
+mod site_work;
 mod status;
 
 #[cfg(test)]
@@ -103,6 +104,9 @@ async fn act(server: &Server, arguments: &Arguments) -> anyhow::Result<u8> {
         Verb::AckPlannedFailoverHold(options) => hold::run(server, options).await,
         Verb::Choose(options) => choose::run(server, options).await,
         Verb::Reclone(options) => reclone::run(server, options).await,
+        Verb::Pause(options) => site_work::run(server, options, site_work::pause).await,
+        Verb::Resume(options) => site_work::run(server, options, site_work::resume).await,
+        Verb::AcceptData(options) => site_work::run(server, options, site_work::accept_data).await,
         Verb::Claim(options) => claim::claim(server, options).await,
         Verb::Release(options) => claim::release(server, options).await,
         Verb::Hold(options) => deployment::hold(server, options).await,

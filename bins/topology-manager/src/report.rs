@@ -3,6 +3,8 @@
 use std::fmt::Display;
 
 use bloodraven_controllers::topology_manager::report::Report;
+use bloodraven_failover::fitness;
+use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{GroupKey, SiteRole, SiteState};
 
@@ -18,6 +20,7 @@ const DIVERGENT: &str = "bloodraven_divergent_transactions";
 const NEEDS_RECLONE: &str = "bloodraven_site_needs_reclone";
 const RECLONING: &str = "bloodraven_site_recloning";
 const SIDECAR_UNREADY: &str = "bloodraven_site_sidecar_unready";
+const UNFIT: &str = "bloodraven_site_unfit";
 const HELD: &str = "bloodraven_automation_held";
 const IN_FLIGHT: &str = "bloodraven_run_in_flight";
 const RECLONES: &str = "bloodraven_reclone_operations_total";
@@ -29,7 +32,11 @@ pub(crate) fn describe() {
     metrics::describe_gauge!(SITE_STATE, "1 for the state a site is in, 0 for the others.");
     metrics::describe_gauge!(
         LAG,
-        "A replica's own estimate of its lag in seconds; -1 when it has none."
+        "A replica's lag in seconds, including transactions that it has not received; -1 when it is unknown."
+    );
+    metrics::describe_gauge!(
+        UNFIT,
+        "1 while a problem in status.sites[].problems keeps the site from being promoted, and it is not paused."
     );
     metrics::describe_gauge!(
         WRITABLE_SITES,
@@ -130,6 +137,9 @@ fn site(group: &GroupKey, role: SiteRole, status: &SiteStatus) {
     let mut labels = labels(group, &[("site", &status.name), ("role", &role)]);
     let lag = status.seconds_behind_source.map_or(-1.0, |seconds| seconds as f64);
     metrics::gauge!(LAG, &labels).set(lag);
+    let is_unfit =
+        fitness::obstacle(&status.problems, SiteJob::Target).is_some() && !fitness::is_left_alone(&status.problems);
+    metrics::gauge!(UNFIT, &labels).set(f64::from(u8::from(is_unfit)));
     for state in [
         SiteState::Unknown,
         SiteState::Writable,

@@ -6,6 +6,8 @@ use bloodraven_types::group::SiteSpec;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::{Group, SiteName};
 
+use crate::fitness::must_respond;
+
 /// What one site answered; the text says why when it did not.
 pub type Answer = Result<ServerObservation, String>;
 
@@ -17,7 +19,7 @@ pub(crate) fn answered<'a>(answers: &'a Answers, site: &SiteName) -> Option<&'a 
 }
 
 pub(crate) fn silent_readers(group: &Group, answers: &Answers) -> Vec<SiteName> {
-    let silent = |site: &&SiteSpec| !site.role.must_answer() && answers.get(&site.name).is_some_and(Result::is_err);
+    let silent = |site: &&SiteSpec| !must_respond(group, site) && answers.get(&site.name).is_some_and(Result::is_err);
     group
         .spec
         .sites
@@ -34,7 +36,7 @@ pub struct Peers {
     pub writable: Vec<SiteName>,
     /// Peers that must answer and did not, with the error.
     pub unreadable: Vec<(SiteName, String)>,
-    /// Readers that did not answer.
+    /// Readers and paused sites that did not answer.
     pub silent_readers: Vec<SiteName>,
 }
 
@@ -45,8 +47,8 @@ pub fn peers(group: &Group, except: &[&SiteName], answers: &Answers) -> Peers {
         match answers.get(&site.name) {
             Some(Ok(answer)) if answer.is_writable() => peers.writable.push(site.name.clone()),
             Some(Ok(_)) => {}
-            Some(Err(error)) if site.role.must_answer() => peers.unreadable.push((site.name.clone(), error.clone())),
-            None if site.role.must_answer() => peers.unreadable.push((site.name.clone(), "not probed".to_owned())),
+            Some(Err(error)) if must_respond(group, site) => peers.unreadable.push((site.name.clone(), error.clone())),
+            None if must_respond(group, site) => peers.unreadable.push((site.name.clone(), "not probed".to_owned())),
             Some(Err(_)) | None => peers.silent_readers.push(site.name.clone()),
         }
     }

@@ -25,6 +25,9 @@ const REPLICATING_AFTER: u32 = 2;
 /// late.
 const HEARD_LATELY: Duration = Duration::from_millis(2_500);
 
+/// The errors of a receiver whose account is denied, blocked by host, expired or locked. Any other source would reject it too.
+const LOGIN_ERRORS: [&str; 5] = ["1045:", "1130:", "1820:", "1862:", "3118:"];
+
 /// One look at a site.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Look {
@@ -51,6 +54,8 @@ pub struct SiteDetector {
     status: SiteStatus,
     /// What its channels had heard of their sources at the last answer, and when that was.
     heard: Vec<SourceContact>,
+    /// Whether the source has rejected the replica's login.
+    refused_by_source: bool,
     /// When the last look of any kind was taken in, on the monotonic clock.
     looked_at: Option<Duration>,
 }
@@ -108,6 +113,26 @@ impl SiteDetector {
             },
             ..Self::default()
         }
+    }
+
+    /// A detector that continues from the recorded status. If the server is lost before the first probe, its identity and its last set are
+    /// still known.
+    pub fn resuming(site: &SiteSpec, recorded: Option<&SiteStatus>) -> Self {
+        let mut detector = Self::new(site);
+        if let Some(recorded) = recorded {
+            detector.status.server_uuid = recorded.server_uuid;
+            detector.status.gtid_executed.clone_from(&recorded.gtid_executed);
+            detector.status.last_seen = recorded.last_seen;
+            detector.status.source_delay_seconds = recorded.source_delay_seconds;
+            let served = recorded.server_uuid.zip(recorded.gtid_executed.clone());
+            detector.served = served.filter(|_| recorded.state == SiteState::Writable);
+        }
+        detector
+    }
+
+    /// Whether the source has rejected the replica's login.
+    pub const fn is_refused_by_source(&self) -> bool {
+        self.refused_by_source
     }
 
     /// What is known.
@@ -237,6 +262,9 @@ impl SiteDetector {
         };
         self.status.replicating = self.healthy_looks >= REPLICATING_AFTER;
         self.status.seconds_behind_source = channel.and_then(|channel| channel.seconds_behind_source);
+        self.status.source_delay_seconds = channel.map_or(0, |channel| channel.delay_seconds);
+        let error = channel.and_then(|channel| channel.io_error.as_deref());
+        self.refused_by_source = error.is_some_and(|error| LOGIN_ERRORS.iter().any(|number| error.starts_with(number)));
         self.status.source_host = channel.map(|channel| format!("{}:{}", channel.source_host, channel.source_port));
     }
 
@@ -394,6 +422,7 @@ fn lost(
         source: Some(source.name.clone()),
         source_server_uuid: detector.status.server_uuid,
         source_gtid_set: detector.own_set(),
+        commits_blocked: false,
         lease,
         detail: detector.status.message.clone().unwrap_or_default(),
     })

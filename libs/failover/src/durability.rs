@@ -1,17 +1,23 @@
 //! Semi-synchronous durability: who acknowledges the primary's commits, and what that proves once it is lost (`spec.durability`).
 //!
 //! ```text
-//! listed in status.semiSync.ackers ─► made to acknowledge ─► … ─► seen not to acknowledge ─► no longer listed
+//! listed in status.semiSync.ackers ─► made to acknowledge ─► … ─► seen not to acknowledge, others have all it had ─► excluded
 //! ```
 //!
-//! A commit is acknowledged by `waitCount` sites of that list. So once the topology manager has stopped all of them but `waitCount − 1`, no
+//! A site that is neither listed nor excluded may acknowledge too: the record may be new, and an unreachable site keeps its settings.
+//! A commit is acknowledged by `waitCount` of the sites that may.
+//! So once the topology manager has stopped all of them but `waitCount − 1`, no
 //! commit of the primary is acknowledged any more, and what as many sites have received contains everything that was ever acknowledged.
 
+use bloodraven_gtid::GtidSet;
+use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{ClaimKind, SemiSyncStatus, SiteSpec, SiteStatus};
-use bloodraven_types::words::{Durability, EmergencyPhase, EventReason};
-use bloodraven_types::{Group, GroupSpec, Phase, RunRef, ServerUuid, SiteName};
+use bloodraven_types::inspection::CommitActivity;
+use bloodraven_types::words::{Durability, EmergencyPhase, EventReason, RecoveryState};
+use bloodraven_types::{Group, GroupSpec, Phase, RunRef, ServerUuid, SiteName, SiteState};
 
 use crate::claim::{self, Claim};
+use crate::fitness::{self, code};
 
 /// How many acknowledgements a commit is to wait for; nothing when it is to wait for none.
 pub const fn wait_count(spec: &GroupSpec) -> Option<u32> {
@@ -32,6 +38,131 @@ pub fn is_listed(group: &Group, site: &SiteName) -> bool {
     status.is_some_and(|status| status.ackers.contains(site))
 }
 
+/// Whether a replica acknowledges.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Duty {
+    /// It does.
+    Acknowledge,
+    /// It stops as soon as other sites cover for it. A delayed replica would have to give up its delay to pass on what it acknowledged,
+    /// and an unfit one could not pass it on at all. Either is still better than a primary that cannot commit.
+    StandBy,
+    /// It does not.
+    Never,
+}
+
+/// The duty of a replica while `primary` has the role.
+pub fn duty(group: &Group, primary: &SiteName, site: &SiteSpec) -> Duty {
+    if !is_acker(&group.spec, site) || fitness::is_paused(group, &site.name) {
+        return Duty::Never;
+    }
+    let is_preferred = |site: &SiteSpec| {
+        fitness::is_fit(group, &site.name, SiteJob::Acknowledger)
+            && fitness::status_of(group, &site.name).is_none_or(|status| status.source_delay_seconds == 0)
+    };
+    let is_working = |site: &SiteSpec| {
+        fitness::status_of(group, &site.name).is_some_and(|status| {
+            status.state == SiteState::ReadOnly
+                && status.replicating
+                && !fitness::has(&status.problems, code::RECEIVER_STALLED)
+        })
+    };
+    let others = group
+        .spec
+        .sites
+        .iter()
+        .filter(|other| other.name != *primary && other.role.may_acknowledge());
+    let working = others.filter(|other| is_preferred(other) && is_working(other)).count();
+    let is_blocked = fitness::has(&fitness::recorded(group, primary), code::COMMITS_BLOCKED);
+    if is_preferred(site) || is_blocked || working < group.spec.semi_sync.wait_count as usize {
+        Duty::Acknowledge
+    } else {
+        Duty::StandBy
+    }
+}
+
+/// Whether a site that responds could follow a new primary and acknowledge its commits.
+pub fn could_acknowledge(group: &Group, site: &SiteSpec, problems: &[SiteProblem]) -> bool {
+    let cannot = |problem: &SiteProblem| {
+        // A site that skips changes still follows, and acknowledges when no other site can.
+        let follows = [code::REPLICATION_FILTER, code::APPLIER_SKIPS_CHANGES].contains(&problem.code.as_str());
+        let lacks_plugin = problem.code == code::SEMI_SYNC_PLUGIN_MISSING && problem.prevents(SiteJob::Acknowledger);
+        problem.prevents(SiteJob::Replica) && !follows || lacks_plugin
+    };
+    site.role.may_acknowledge()
+        && !problems.iter().any(cannot)
+        && fitness::status_of(group, &site.name).is_none_or(can_follow)
+}
+
+/// The GTID for an empty transaction whose acknowledgement also releases the commits in progress: the primary's next one. Absent unless enough
+/// replicas have one of those commits already, since otherwise the empty transaction would only wait with them.
+pub fn releasing_gtid(
+    spec: &GroupSpec,
+    primary: ServerUuid,
+    activity: &CommitActivity,
+    received: &[GtidSet],
+) -> Option<GtidSet> {
+    let in_progress: GtidSet = activity.in_progress.parse().ok()?;
+    if received
+        .iter()
+        .filter(|set| !set.intersect(&in_progress).is_empty())
+        .count()
+        < wait_count(spec)? as usize
+    {
+        return None;
+    }
+    next_gtid(primary, activity)
+}
+
+/// The GTID that the primary would assign next.
+pub fn next_gtid(primary: ServerUuid, activity: &CommitActivity) -> Option<GtidSet> {
+    let uuid = primary.as_uuid();
+    let used = activity
+        .gtid_executed
+        .parse::<GtidSet>()
+        .ok()?
+        .union(&activity.in_progress.parse().ok()?);
+    // The server assigns the lowest unused number, so there are no gaps as a rule and the search ends at once.
+    let count = used
+        .counts()
+        .find(|(origin, tag, _)| *origin == uuid && tag.is_none())
+        .map_or(0, |(_, _, count)| count);
+    let number = (u64::try_from(count).ok()? + 1..)
+        .take(1_000)
+        .find(|number| !used.contains_gtid(uuid, None, *number))?;
+    format!("{uuid}:{number}").parse().ok()
+}
+
+/// Whether the site is not known to need a reclone before it can replicate.
+pub fn can_follow(status: &SiteStatus) -> bool {
+    match status.recovery_state {
+        None | Some(RecoveryState::RecoveryInProgress) => true,
+        Some(RecoveryState::RecoveryBlocked | RecoveryState::NeedsReclone) => false,
+    }
+}
+
+/// The command that lets a primary commit without acknowledgements, as the end of a message.
+pub fn async_advice(group: &Group) -> String {
+    format!(
+        "accept writes without a second copy: kubectl patch mysqlfailovergroup {} --type merge --patch '{{\"spec\":{{\"durability\":\"Async\"}}}}'",
+        group.key.name
+    )
+}
+
+/// Every site other than `primary` that may acknowledge, or may hold the only copy of a commit that it acknowledged.
+pub fn possible_ackers(group: &Group, primary: &SiteName) -> Vec<SiteName> {
+    let status = group.status.semi_sync.as_ref();
+    let eligible = group
+        .spec
+        .sites
+        .iter()
+        .filter(|site| site.role.may_acknowledge())
+        .map(|site| &site.name);
+    let eligible = eligible.filter(|site| status.is_none_or(|status| !status.excluded.contains(site)));
+    let listed = status.into_iter().flat_map(|status| &status.ackers);
+    let sites: std::collections::BTreeSet<&SiteName> = eligible.chain(listed).filter(|site| *site != primary).collect();
+    sites.into_iter().cloned().collect()
+}
+
 /// The sites that may have acknowledged commits of one primary, and how many of them tell about all of those.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quorum {
@@ -47,12 +178,9 @@ pub struct Quorum {
 /// not set up yet counts as much as what is set up: the fewer acknowledgements, the more has to be proven.
 pub fn quorum(group: &Group, primary: &SiteName) -> Option<Quorum> {
     let wanted = wait_count(&group.spec)?;
-    let status = group.status.semi_sync.as_ref()?;
-    let wait_count = status
-        .in_force
-        .map_or(wanted, |seen| seen.wait_count.min(wanted))
-        .max(1);
-    let ackers: Vec<SiteName> = status.ackers.iter().filter(|site| *site != primary).cloned().collect();
+    let in_force = group.status.semi_sync.as_ref().and_then(|status| status.in_force);
+    let wait_count = in_force.map_or(wanted, |seen| seen.wait_count.min(wanted)).max(1);
+    let ackers = possible_ackers(group, primary);
     let spared = usize::try_from(wait_count - 1).unwrap_or(usize::MAX);
     let needed = ackers.len().saturating_sub(spared);
     (needed > 0).then_some(Quorum {
@@ -116,9 +244,20 @@ pub fn promoted_by<'a>(group: &'a Group, about: &RunRef) -> Option<&'a SiteName>
 pub fn listed(status: Option<&SemiSyncStatus>, site: &SiteName, may_acknowledge: bool) -> SemiSyncStatus {
     let mut next = status.cloned().unwrap_or_default();
     next.ackers.retain(|listed| listed != site);
+    next.excluded.retain(|excluded| excluded != site);
     if may_acknowledge {
         next.ackers.push(site.clone());
         next.ackers.sort();
+    }
+    next
+}
+
+/// The status with a site that no emergency failover has to wait for. Only a site whose role lets it acknowledge needs an entry for that.
+pub fn excluded(group: &Group, status: &SemiSyncStatus, site: &SiteName) -> SemiSyncStatus {
+    let mut next = listed(Some(status), site, false);
+    if group.site(site).is_some_and(|site| site.role.may_acknowledge()) {
+        next.excluded.push(site.clone());
+        next.excluded.sort();
     }
     next
 }

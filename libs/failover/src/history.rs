@@ -1,7 +1,7 @@
 //! The durable failover record: the newer of the status' and the annotations' copy.
 
 use bloodraven_types::annotation;
-use bloodraven_types::group::{FailoverRecord, GroupStatus};
+use bloodraven_types::group::{FailoverRecord, GroupStatus, SiteStatus};
 use bloodraven_types::record::ClaimBaseline;
 use bloodraven_types::{Group, PlannedFailover, SiteName, Timestamp};
 
@@ -59,6 +59,23 @@ pub fn failover_record(group: &Group) -> Result<Option<FailoverRecord>, InvalidF
             time: time.to_owned(),
             target: target.map(str::to_owned),
         }),
+    }
+}
+
+/// Whether the site's last successful probe came after the event of this time. For the failover in the status the topology generation
+/// decides, since the two times come from different machines. Other events, and a status from an earlier release, have only the time.
+pub fn was_probed_after(group: &Group, site: &SiteStatus, time: Timestamp) -> bool {
+    let is_counted = group
+        .status
+        .last_failover
+        .as_ref()
+        .is_some_and(|record| record.time == time);
+    match site
+        .topology_generation
+        .filter(|_| is_counted && group.status.topology_generation > 0)
+    {
+        Some(generation) => generation >= group.status.topology_generation,
+        None => site.last_seen.is_some_and(|seen| seen > time),
     }
 }
 

@@ -11,6 +11,8 @@ use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::{Group, Reason, ServerUuid, SiteName, SiteRole, WaitReason};
 
 use crate::answers::{answered, silent_readers};
+use crate::fitness::annotations::pause_advice;
+use crate::fitness::must_respond;
 use crate::gtids;
 
 pub use crate::answers::{Answer, Answers, Peers, peers};
@@ -42,11 +44,11 @@ fn try_grant(group: &Group, target: &SiteName, answers: &Answers) -> Result<Gran
         .spec
         .sites
         .iter()
-        .filter(|site| site.role.must_answer() && site.name != *target)
+        .filter(|site| must_respond(group, site) && site.name != *target)
     {
         let problem = match answers.get(&site.name) {
             Some(Ok(_)) => continue,
-            Some(Err(error)) => format!("does not answer: {error}"),
+            Some(Err(error)) => format!("does not answer: {error}; {}", pause_advice(group, &site.name)),
             None => "was not probed".to_owned(),
         };
         return Err((WaitReason::PeerUnreadable, format!("site \"{}\" {problem}", site.name)));

@@ -14,6 +14,8 @@
 //! A Lease that was given back is free at once, and so is one that an earlier process of this very replica held. One whose holder could not
 //! renew in time and that no other replica has taken is its holder's again with the next accepted write.
 //!
+//! On a slow API server the leader records a longer duration, so that one renewal always ends before the previous one runs out.
+//!
 //! The bus has no part in this. A leader that loses it keeps the Lease: mostly the bus is lost to every replica at once, when a
 //! change of leaders would only add to the harm, and what the leader does at the servers and in the record goes on without it.
 
@@ -36,6 +38,8 @@ pub struct Candidate {
     retiring: bool,
     /// Whether this process has seen the Lease before.
     has_looked: bool,
+    /// How long the last accepted write took.
+    latency: Duration,
 }
 
 /// What to ask the Lease's store.
@@ -102,6 +106,9 @@ enum Stage {
 /// How often giving the Lease back is tried: it runs out by itself.
 const RELEASES: u32 = 2;
 
+/// The longest duration that a slow API server leads to.
+const LONGEST_STRETCH: Duration = Duration::from_secs(20);
+
 /// How long before the end of the recorded duration the holder stops: a tenth, by which two clocks may differ in speed.
 fn margin(duration: LeaseDuration) -> Duration {
     duration.get() / 10
@@ -129,6 +136,7 @@ impl Candidate {
             asked: false,
             retiring: false,
             has_looked: false,
+            latency: Duration::ZERO,
         }
     }
 
@@ -172,6 +180,22 @@ impl Candidate {
             Stage::Ending | Stage::Gone => None,
         };
         self.asked = request.is_some();
+        request.map(|request| self.stretched(request, now))
+    }
+
+    /// The request with a duration of four times the latency, if that is more than the configured one. The duration also covers the time that
+    /// earlier renewals have granted, since a replica that waits counts only the last one.
+    fn stretched(&self, mut request: Request, now: Duration) -> Request {
+        let granted = match self.stage {
+            Stage::Leading { until } => until.saturating_sub(now) * 10 / 9,
+            Stage::Following | Stage::Ending | Stage::Releasing { .. } | Stage::Gone => Duration::ZERO,
+        };
+        let needed = granted.max((self.latency * 4).min(LONGEST_STRETCH));
+        if let Request::Write { content, .. } = &mut request
+            && needed > content.duration.get()
+        {
+            content.duration = LeaseDuration::from_duration(needed + Duration::from_millis(999));
+        }
         request
     }
 
@@ -332,6 +356,7 @@ impl Candidate {
     }
 
     fn written(&mut self, lease: LeaderLease, sent: Duration, now: Duration) {
+        self.latency = now.saturating_sub(sent);
         let duration = lease.content.duration;
         self.known = Some(Known {
             lease: Some(lease),

@@ -11,6 +11,7 @@
 
 mod answers;
 pub mod automation_hold;
+pub mod blocked_primary;
 pub mod blocker_wait;
 pub mod cache_topology;
 pub mod channel_tls;
@@ -20,6 +21,7 @@ pub mod deadlines;
 pub mod detection;
 pub mod durability;
 pub mod emergency;
+pub mod fitness;
 pub mod gtids;
 pub mod healing;
 pub mod history;

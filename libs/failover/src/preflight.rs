@@ -69,7 +69,7 @@ pub fn findings(group: &Group, evidence: Evidence<'_>) -> Vec<Finding> {
     found.extend(prepared(source, evidence.on_source));
     found.extend(acknowledgements(source, evidence.on_source));
     found.extend(transactions(source, evidence.on_source));
-    found.extend(binary_log(target, evidence.on_target));
+
     found.extend(events(target, evidence.on_source, evidence.on_target));
     found.extend(purged(group, evidence));
     if let Err(error) = evidence.login {
@@ -125,7 +125,11 @@ pub fn waiting(findings: &[Finding]) -> Option<Waiting> {
 /// The grant with what the findings say of the run from its start.
 #[must_use]
 pub fn qualified(granted: Granted, findings: &[Finding]) -> Granted {
-    let warned: BTreeSet<Warning> = findings.iter().filter_map(|finding| warning(finding.check)).collect();
+    let warned: BTreeSet<Warning> = findings
+        .iter()
+        .filter(|finding| finding.code.is_none())
+        .filter_map(|finding| warning(finding.check))
+        .collect();
     Granted {
         warnings: warned.into_iter().collect(),
         // What cannot be seen is the same at each run, and for a dry run to say.
@@ -240,16 +244,6 @@ fn transactions(source: &SiteName, server: &ServerExamination) -> Vec<Finding> {
         finding.of_session(one.session, &one.user, one.seconds)
     })
     .collect()
-}
-
-/// No replica can follow a primary that has no binary log of all that it holds (report B74).
-fn binary_log(target: &SiteName, server: &ServerExamination) -> Option<Finding> {
-    let detail = match (server.log_bin, server.log_replica_updates) {
-        (true, true) => return None,
-        (false, _) => "log_bin is OFF: no site could follow it",
-        (true, false) => "log_replica_updates is OFF: what it applied as a replica is not in its binary log",
-    };
-    Some(Finding::blocks(Check::BinaryLogUnusable, detail).at(target))
 }
 
 /// Events that fire at the source come by replication and stay disabled on the target until they are handed over, which takes

@@ -18,6 +18,7 @@
 //! controllers tell such a server from a writable one. Without that session, or with either flag OFF, it is fenced like any other.
 
 use bloodraven_gtid::GtidSet;
+use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::reclone::{GIVEN_UP, RecloneConsent};
@@ -25,6 +26,7 @@ use bloodraven_types::words::{ConvergenceReason, ConvergenceState, ReclonePhase,
 use bloodraven_types::{Group, Reclone, RecloneRequest, ServerUuid, SiteName, Timestamp, annotation};
 
 use crate::claim::{self, Claim};
+use crate::fitness::{self, code};
 use crate::judge::{Answer, Answers};
 
 /// The longest set that the record repeats, in bytes (report B07).
@@ -109,6 +111,12 @@ pub fn judge(group: &Group, request: &RecloneRequest, owner: &str) -> Asked {
         None => {
             return Asked::Refuse("no site is known to be the primary, so nothing could replace the data".to_owned());
         }
+    }
+    if fitness::is_paused(group, site) {
+        return Asked::Refuse(format!(
+            "site \"{site}\" is paused; first run: kubectl bloodraven resume {} {site}",
+            group.key.name
+        ));
     }
     if let Err(problem) = consents_to(group, request) {
         return Asked::Refuse(problem);
@@ -214,18 +222,19 @@ pub fn survey(group: &Group, site: &SiteName, answers: &Answers) -> Result<Surve
         ));
     }
     let primary_set = set(active, primary)?;
-    let donors = group
-        .spec
-        .sites
-        .iter()
-        .filter(|one| one.name != *site && one.name != *active);
+    let donors =
+        group.spec.sites.iter().filter(|one| {
+            one.name != *site && one.name != *active && fitness::is_fit(group, &one.name, SiteJob::Donor)
+        });
     let donors = donors.filter(|one| {
         let answer = answers.get(&one.name).and_then(|answer| answer.as_ref().ok());
         answer.is_some_and(|answer| is_donor(answer, primary.server_uuid, &primary_set))
     });
     let mut own = all(site, recipient)?.subtract(&primary_set);
-    if follows(recipient, primary.server_uuid) {
-        // What is on its way from the primary may show here first.
+    if follows(recipient, primary.server_uuid)
+        || fitness::has(&fitness::recorded(group, site), code::SOURCE_HISTORY_SHRANK)
+    {
+        // What is on its way from the primary may show here first. After a reset of the primary its GTIDs say nothing at all.
         own = own.without(primary.server_uuid.as_uuid());
     }
     Ok(Survey {
@@ -336,7 +345,7 @@ pub fn has_no_data(group: &Group, site: &SiteName, executed: &GtidSet) -> bool {
 /// Why a site has to be given another one's data before it can take over, or is being given it: no request waits for that, since it may
 /// take hours (PF-ADM-15).
 pub fn awaited(group: &Group, site: &SiteName) -> Option<String> {
-    if let Some((_, _, detail)) = standing(group, site) {
+    if let Some((_, _, detail)) = of_reclone(group, site) {
         return Some(format!("site \"{site}\" is recloned first: {detail}"));
     }
     let asked = group.annotation(annotation::RECLONE_SITE);
@@ -352,8 +361,24 @@ pub fn awaited(group: &Group, site: &SiteName) -> Option<String> {
         .then(|| format!("site \"{site}\" needs a reclone: {why}"))
 }
 
-/// What keeps a site from being made a follower: its copy is under way, or has failed and left it without data.
+/// What keeps a site from being made a follower: its copy is under way, or has failed and left it without data, or the primary's history
+/// shrank and replication would skip transactions.
 pub fn standing(group: &Group, site: &SiteName) -> Option<(ConvergenceState, ConvergenceReason, String)> {
+    of_reclone(group, site).or_else(|| {
+        let problem = fitness::find(&fitness::status_of(group, site)?.problems, code::SOURCE_HISTORY_SHRANK)?;
+        // The status may not show yet that a reclone has replaced the data.
+        let is_rejoining = live(group).is_some_and(|reclone| reclone.site == *site);
+        (!is_rejoining).then(|| {
+            (
+                ConvergenceState::Blocked,
+                ConvergenceReason::TransactionsPurged,
+                problem.message.clone(),
+            )
+        })
+    })
+}
+
+fn of_reclone(group: &Group, site: &SiteName) -> Option<(ConvergenceState, ConvergenceReason, String)> {
     let reclone = group
         .status
         .reclone

@@ -1,13 +1,19 @@
 //! The return of a former primary: how far it has come, and what is known of the transactions that only it holds (PF-TOP-03).
 
+use std::time::Duration;
+
 use bloodraven_gtid::GtidSet;
+use bloodraven_types::annotation::{EMERGENCY_CHOICE, emergency_choice};
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::words::{
     ConvergenceReason, ConvergenceState, DivergentTail, EmergencyOutcome, EventReason, RecoveryState,
 };
-use bloodraven_types::{EmergencyFailover, Group, SiteName};
+use bloodraven_types::{EmergencyFailover, Group, SiteName, Timestamp};
 
 use crate::healing;
+
+/// Later than this after an emergency failover, a replica without its former delay is taken for an administrator's decision.
+const RESTORE_DELAY_WITHIN: Duration = Duration::from_secs(600);
 
 /// How far a follower's return has come, by what a pass over it came to.
 pub const fn state(state: ConvergenceState, reason: ConvergenceReason) -> Option<RecoveryState> {
@@ -63,6 +69,39 @@ pub fn tail(group: &Group, site: &SiteName, divergent: &GtidSet) -> DivergentTai
     } else {
         DivergentTail::AcknowledgedPossible
     }
+}
+
+/// Whether a site may drop these transactions from its relay log: the emergency failover that replaced their origin knew everything that
+/// had been acknowledged, and this site had no part in that. Keeping them would cost a delayed replica a reclone.
+pub fn may_discard_received(group: &Group, site: &SiteName, unapplied: &GtidSet) -> bool {
+    let discards = |run: &EmergencyFailover| {
+        let heard = run.ackers_heard.as_ref()?;
+        let origin = run.source_server_uuid?;
+        let is_chosen = group
+            .annotation(EMERGENCY_CHOICE)
+            .and_then(|value| emergency_choice(value, run.run_id))
+            .is_some();
+        let is_primary = run.is_live() || healing::last_failover_target(group) == run.target_site;
+        Some(is_primary && !is_chosen && !heard.heard.contains(site) && unapplied.without(origin.as_uuid()).is_empty())
+    };
+    delay_before_failover(group, site).is_some()
+        && group.status.emergency.as_deref().and_then(discards).unwrap_or(false)
+}
+
+/// The `SOURCE_DELAY` that the site had when the latest emergency failover surveyed it.
+pub fn delay_before_failover(group: &Group, site: &SiteName) -> Option<u64> {
+    let candidates = &group.status.emergency.as_deref()?.candidates;
+    candidates
+        .iter()
+        .find(|candidate| candidate.name == *site)?
+        .source_delay_seconds
+}
+
+/// The delay to restore on a site that is being re-pointed: the emergency failover may have suspended it to fetch transactions.
+pub fn suspended_delay(group: &Group, site: &SiteName, now: Timestamp) -> Option<u64> {
+    let result = group.status.emergency.as_deref()?.result.as_ref();
+    let is_recent = result.is_none_or(|result| now.since(result.completion_time) < RESTORE_DELAY_WITHIN);
+    delay_before_failover(group, site).filter(|_| is_recent)
 }
 
 /// Whether this emergency replaced that primary, knowing what its ackers had, and no site was promoted since.

@@ -7,7 +7,7 @@ use bloodraven_types::words::EmergencyPhase;
 use bloodraven_types::{Group, Outcome, Phase, SiteName, SiteRole, SiteState, Timestamp};
 
 use crate::planned::stage::{PromotionStage, promotion_stage};
-use crate::{claim, healing, history};
+use crate::{claim, fitness, healing, history};
 
 /// A role on the wire to clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ fn proven_since_observed(group: &Group) -> Option<&SiteName> {
         .chain(given_back(group))
         .max_by_key(|(time, _)| *time)?;
     let known = group.status.sites.iter().find(|known| known.name == site.as_str());
-    if known.and_then(|known| known.last_seen).is_some_and(|seen| seen > time) {
+    if known.is_some_and(|known| history::was_probed_after(group, known, time)) {
         return None;
     }
     let spec = group
@@ -147,7 +147,7 @@ pub fn readable(group: &Group) -> BTreeMap<SiteName, bool> {
         .map(|(site, role)| {
             let serves = of(&site).is_some_and(|known| known.serves_reads && known.state == SiteState::ReadOnly);
             let readable = match role {
-                PublishedRole::Replica => serves,
+                PublishedRole::Replica => serves && !fitness::is_paused(group, &site),
                 PublishedRole::Primary | PublishedRole::Fenced => false,
             };
             (site, readable)

@@ -15,6 +15,7 @@ use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp};
 
 use crate::claim::{self, Claim};
 use crate::deadlines::CLOCKS_APART;
+use crate::fitness::{self, code};
 use crate::step::{Step, Verdict, Write};
 use crate::{healing, roles};
 
@@ -98,7 +99,7 @@ fn put(conditions: &mut Vec<Condition>, group: &Group, kind: &str, finding: Find
     }
 }
 
-/// Exactly one promotable site takes writes, and every follower that a failover may need follows it.
+/// Exactly one promotable site accepts writes and can commit them, and every follower that a failover may need follows it.
 fn ready(group: &Group) -> Finding {
     let not = |reason, message: String| Finding {
         holds: false,
@@ -121,6 +122,9 @@ fn ready(group: &Group) -> Finding {
             format!("{} take writes, \"{primary}\" is to", list(&writable))
         };
         return not("TopologyPolled", message);
+    }
+    if let Some(message) = blocked_commits(&sites, primary) {
+        return not(code::COMMITS_BLOCKED, message);
     }
     let behind: Vec<&SiteName> = followers(&sites, primary)
         .filter(|(_, site)| !follows(site))
@@ -150,7 +154,7 @@ fn degraded(group: &Group) -> Finding {
     let core: Vec<Known<'_>> = sites
         .iter()
         .copied()
-        .filter(|(spec, _)| spec.role.must_answer())
+        .filter(|(spec, site)| is_needed(spec, site))
         .collect();
     let writable = in_state(&sites, SiteState::Writable);
     let promotable = |name: &&&SiteName| group.site(name).map(|site| site.role) == Some(SiteRole::PrimaryCandidate);
@@ -174,8 +178,14 @@ fn degraded(group: &Group) -> Finding {
             ),
         };
     };
+    if let Some(message) = blocked_commits(&sites, primary) {
+        return is(code::COMMITS_BLOCKED, message);
+    }
     if !silent.is_empty() {
         return is("Degraded", format!("{} do not answer", list(&silent)));
+    }
+    if let Some(message) = unfit_site(&sites, primary) {
+        return is("SiteUnfit", message);
     }
     let limit = u64::from(group.spec.replication.max_lag_seconds);
     followers(&sites, primary)
@@ -188,6 +198,36 @@ fn degraded(group: &Group) -> Finding {
             reason: "Healthy",
             message: String::new(),
         })
+}
+
+fn blocked_commits(sites: &[Known<'_>], primary: &SiteName) -> Option<String> {
+    let (_, status) = sites.iter().find(|(spec, _)| spec.name == *primary)?;
+    let problem = fitness::find(&status.problems, code::COMMITS_BLOCKED)?;
+    Some(format!("\"{primary}\" cannot commit: {}", problem.message))
+}
+
+/// The first problem of a site that a failover may need, beginning with the primary. A site that an administrator works on counts only when
+/// it is the last one that could be promoted.
+fn unfit_site(sites: &[Known<'_>], primary: &SiteName) -> Option<String> {
+    let is_heir = |spec: &SiteSpec| spec.role == SiteRole::PrimaryCandidate && spec.name != *primary;
+    let has_heir = sites.iter().any(|(spec, site)| is_heir(spec) && is_needed(spec, site));
+    let mut relevant: Vec<&Known<'_>> = sites
+        .iter()
+        .filter(|(spec, site)| is_needed(spec, site) || is_heir(spec) && !has_heir)
+        .collect();
+    relevant.sort_by_key(|(spec, _)| spec.name != *primary);
+    relevant.into_iter().find_map(|(spec, site)| {
+        let problem = site
+            .problems
+            .iter()
+            .find(|problem| problem.code != code::CHANNEL_OPTIONS_MISSING)?;
+        Some(format!("\"{}\" ({}): {}", spec.name, problem.code, problem.message))
+    })
+}
+
+/// Whether a failover may need the site: it is no reader, and no administrator works on it.
+fn is_needed(spec: &SiteSpec, site: &SiteStatus) -> bool {
+    spec.role.must_answer() && (site.state == SiteState::Writable || !fitness::is_left_alone(&site.problems))
 }
 
 /// What keeps a follower from being a good one.
@@ -203,14 +243,15 @@ fn trouble(site: &SiteStatus, limit: u64) -> Option<(&'static str, &'static str)
         (Some(ConvergenceState::Pending | ConvergenceState::Converged) | None, _) if !site.replicating => {
             Some(("ReplicationBroken", "does not replicate"))
         }
-        (Some(ConvergenceState::Pending | ConvergenceState::Converged) | None, _) => {
-            site.seconds_behind_source.filter(|behind| *behind > limit).map(|_| {
+        (Some(ConvergenceState::Pending | ConvergenceState::Converged) | None, _) => site
+            .seconds_behind_source
+            .filter(|behind| behind.saturating_sub(site.source_delay_seconds) > limit)
+            .map(|_| {
                 (
                     "ReplicationLagging",
                     "is further behind than spec.replication.maxLagSeconds",
                 )
-            })
-        }
+            }),
     }
 }
 
@@ -234,7 +275,7 @@ fn in_state<'a>(sites: &[Known<'a>], state: SiteState) -> Vec<&'a SiteName> {
 
 /// Every site but the primary that a failover may need; readers are left out.
 fn followers<'a, 'b>(sites: &'b [Known<'a>], primary: &'b SiteName) -> impl Iterator<Item = Known<'a>> + use<'a, 'b> {
-    let core = sites.iter().copied().filter(|(spec, _)| spec.role.must_answer());
+    let core = sites.iter().copied().filter(|(spec, site)| is_needed(spec, site));
     core.filter(move |(spec, _)| spec.name != *primary)
 }
 

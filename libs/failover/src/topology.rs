@@ -5,6 +5,8 @@ use bloodraven_types::group::SiteStatus;
 use bloodraven_types::words::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::{Group, GroupSpec, ServerUuid, SiteName, SiteRole, SiteState};
 
+use crate::fitness::{self, code};
+
 /// The unique writable promotable site. A second writable site of any role empties it.
 pub fn active_site(group: &Group, sites: &[SiteStatus]) -> Option<SiteName> {
     let mut writable = sites.iter().filter(|site| site.state == SiteState::Writable);
@@ -84,7 +86,9 @@ pub fn lost_to(follower: &GtidSet, purged: &GtidSet) -> Option<GtidSet> {
 /// Whether readers are to be sent to a site: it is read-only, both threads run, it follows the primary directly, and it is not
 /// further behind than readers may find it. A lag that is not known is none to go by (PF-TOP-05).
 pub fn serves_reads(spec: &GroupSpec, site: &SiteStatus) -> bool {
-    site.state == SiteState::ReadOnly
+    let distorts_reads = [code::PAUSED, code::UNTIL_CONDITION, code::SOURCE_HISTORY_SHRANK];
+    !distorts_reads.iter().any(|code| fitness::has(&site.problems, code))
+        && site.state == SiteState::ReadOnly
         && site.replicating
         && site.source_convergence_state == Some(ConvergenceState::Converged)
         && site

@@ -74,6 +74,8 @@ pub fn loss(
     }
     match lease {
         LeaseSight::Unknown | LeaseSight::Lapsed | LeaseSight::Released => {}
+        // The emergency failover waits for an administrator then, and says so.
+        LeaseSight::None if group.spec.write_lease.enabled => {}
         // A server that the topology manager does not see renews it, and may take writes; without a lease nothing could ever prove that
         // none does.
         LeaseSight::Renewed | LeaseSight::None => return None,
@@ -104,6 +106,7 @@ pub fn loss(
         source_gtid_set: source
             .and_then(|site| detectors.get(site))
             .and_then(SiteDetector::own_set),
+        commits_blocked: false,
         lease,
         // The same words each time: the loss is told every second, and the history keeps it once.
         detail: "no site takes writes, and the primary could not be opened again".to_owned(),

@@ -21,6 +21,7 @@ use kube::runtime::watcher::{self, watcher};
 use kube::{Api, Client};
 use serde_json::{Value, json};
 
+use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::failure::Failure;
 use crate::requests::{Built, patch_params, post_params, within};
 use crate::watch::{Pause, WATCH_SECONDS};
@@ -39,11 +40,12 @@ pub struct KubernetesLeaders {
     name: String,
     /// Shows an administrator when the Lease was renewed.
     now: Arc<dyn Fn() -> Timestamp + Send + Sync>,
-    timeout: Duration,
+    timeout: AdaptiveTimeout,
 }
 
 impl KubernetesLeaders {
-    /// The Lease of that name; each request is given up after `timeout`. Without a namespace it is in the one that the client is
+    /// The Lease of that name; each request is given up after `timeout`, or later while the API server is slow.
+    /// Without a namespace it is in the one that the client is
     /// configured for: a pod's own.
     pub fn new(client: Client, namespace: Option<&str>, name: &str, clock: impl Clock, timeout: Duration) -> Self {
         Self {
@@ -51,7 +53,7 @@ impl KubernetesLeaders {
             client,
             name: name.to_owned(),
             now: Arc::new(move || clock.now()),
-            timeout,
+            timeout: AdaptiveTimeout::new(timeout),
         }
     }
 
@@ -79,7 +81,10 @@ impl KubernetesLeaders {
 
     async fn send(&self, request: Built) -> Result<Value, Failure> {
         let request = request.map_err(kube::Error::BuildRequest)?;
-        within(self.timeout, self.client.request(request)).await
+        let method = request.method().clone();
+        self.timeout
+            .run(method, |limit| within(limit, self.client.request(request)))
+            .await
     }
 
     fn failed(&self, detail: impl ToString) -> LeaderError {

@@ -17,6 +17,7 @@ use kube::api::{GetParams, Patch};
 use kube::core::Request;
 use serde_json::{Value, json};
 
+use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::failure::Failure;
 use crate::requests::{Built, patch_params, post_params, with_timeout, within};
 
@@ -34,16 +35,16 @@ pub struct KubernetesLeases {
     client: Client,
     /// Shows an administrator when the lease was renewed.
     now: Arc<dyn Fn() -> Timestamp + Send + Sync>,
-    timeout: Duration,
+    timeout: AdaptiveTimeout,
 }
 
 impl KubernetesLeases {
-    /// Leases on this client; each request is given up after `timeout`.
+    /// Leases on this client; each request is given up after `timeout`, or later while the API server is slow.
     pub fn new(client: Client, clock: impl Clock, timeout: Duration) -> Self {
         Self {
             client,
             now: Arc::new(move || clock.now()),
-            timeout,
+            timeout: AdaptiveTimeout::new(timeout),
         }
     }
 
@@ -53,7 +54,10 @@ impl KubernetesLeases {
     }
 
     async fn send(&self, request: Built) -> Result<Value, Failure> {
-        within(self.timeout, self.client.request(with_timeout(request, self.timeout)?)).await
+        let request = request.map_err(kube::Error::BuildRequest)?;
+        let method = request.method().clone();
+        let send = |limit| async move { within(limit, self.client.request(with_timeout(Ok(request), limit)?)).await };
+        self.timeout.run(method, send).await
     }
 
     async fn put(

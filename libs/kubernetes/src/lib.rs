@@ -14,6 +14,7 @@
 //! No request is repeated by this crate or by its client, except where its effect is best effort (Events). The caller, which knows what a
 //! write means, decides whether it is tried again.
 
+mod adaptive_timeout;
 mod cache;
 mod connect;
 mod events;

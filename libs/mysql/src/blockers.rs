@@ -20,7 +20,7 @@ use std::time::Duration;
 use bloodraven_types::observation::{BlockerKind, BlockingSession};
 use mysql_async::Row;
 
-use crate::rows::{Answer, Malformation, column, seconds};
+use crate::rows::{Answer, Malformation, column, rows, seconds};
 
 /// What each session does.
 pub(crate) const STATEMENTS: &str = "SELECT id AS id, user AS user, command AS command, time AS time, state AS state, \
@@ -88,9 +88,8 @@ struct HeldLock {
 /// One blocker for each session, by its id. A schema change says more than the locks that it holds, a lock more than another statement, and
 /// a statement's first word more than that it writes.
 pub(crate) fn blockers(answer: &Answer, longer_than: Duration) -> Result<Vec<BlockingSession>, Malformation> {
-    let rows = |index: usize| answer.get(index).map_or(&[][..], Vec::as_slice);
-    let locks = rows(1).iter().map(held_lock).collect::<Result<Vec<_>, _>>()?;
-    let statements = rows(0).iter().map(statement).collect::<Result<Vec<_>, _>>()?;
+    let locks = rows(answer, 1).iter().map(held_lock).collect::<Result<Vec<_>, _>>()?;
+    let statements = rows(answer, 0).iter().map(statement).collect::<Result<Vec<_>, _>>()?;
     let mut found = BTreeMap::new();
     for one in &statements {
         add(&mut found, &one.who, one.changes_schema());
@@ -254,6 +253,11 @@ fn verb(statement: &str) -> Option<String> {
             "SELECT" | "UPDATE" | "DELETE" | "INSERT" | "REPLACE" | "TABLE" | "VALUES"
         )
     })
+}
+
+/// The first keyword of a statement, in capitals.
+pub(crate) fn first_word(statement: &str) -> Option<String> {
+    Words::of(statement).next()
 }
 
 /// The words of a statement that stand outside comments, quotes and parentheses.

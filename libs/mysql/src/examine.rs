@@ -6,7 +6,7 @@ use bloodraven_types::observation::{EventStatus, OpenTransaction, ScheduledEvent
 use mysql_async::Row;
 
 use crate::blockers::{self, LOCKS, STATEMENTS};
-use crate::rows::{Answer, Malformation, column, only_row, seconds};
+use crate::rows::{Answer, Malformation, column, only_row, rows, seconds};
 use crate::semi_sync;
 
 /// A statement that has written for this long, or a lock that was held for this long, is in the way.
@@ -106,10 +106,6 @@ fn readable(data: &str) -> String {
         .filter(|bytes| !bytes.is_empty() && bytes.iter().all(u8::is_ascii_graphic))
         .and_then(|bytes| String::from_utf8(bytes).ok())
         .unwrap_or_else(|| data.to_owned())
-}
-
-fn rows(answer: &Answer, index: usize) -> &[Row] {
-    answer.get(index).map_or(&[][..], Vec::as_slice)
 }
 
 fn transaction(row: &Row) -> Result<OpenTransaction, Malformation> {

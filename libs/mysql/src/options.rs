@@ -88,7 +88,19 @@ impl Default for ReplicationTls {
     }
 }
 
+/// The longest `SOURCE_PASSWORD` that MySQL accepts, in bytes. An account's own password may be longer.
+const MAX_SOURCE_PASSWORD: usize = 32;
+
 impl MysqlOptions {
+    /// Why `CHANGE REPLICATION SOURCE TO` would reject the replication account, although it can log in.
+    pub(crate) fn unusable_replication_credentials(&self) -> Option<String> {
+        use secrecy::ExposeSecret as _;
+
+        (self.replication_password.now().expose_secret().len() > MAX_SOURCE_PASSWORD).then(|| {
+format!("the replication password is longer than the {MAX_SOURCE_PASSWORD} bytes that CHANGE REPLICATION SOURCE TO accepts (error 3056)")
+})
+    }
+
     /// Options for the two accounts, all else as by default: 2 s to connect, 5 s for a statement, every host.
     pub fn new(
         user: impl Into<String>,

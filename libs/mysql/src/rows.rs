@@ -23,6 +23,11 @@ pub(crate) const OBSERVATION: &str = "SELECT @@server_uuid AS server_uuid, @@GLO
      COALESCE(TIMESTAMPDIFF(MICROSECOND, NULLIF(LAST_QUEUED_TRANSACTION_END_QUEUE_TIMESTAMP, 0), NOW(6)), 9e18)), 9e18) DIV 1000 \
      AS heard_milliseconds FROM performance_schema.replication_connection_status; SET @bloodraven_seen = UTC_TIMESTAMP(6)";
 
+/// The rows of the statement at `index`.
+pub(crate) fn rows(answer: &Answer, index: usize) -> &[Row] {
+    answer.get(index).map_or(&[][..], Vec::as_slice)
+}
+
 /// The only row of the statement at `index`.
 pub(crate) fn only_row(answer: &Answer, index: usize) -> Result<&Row, Malformation> {
     match answer.get(index).map(Vec::as_slice) {

@@ -16,7 +16,7 @@ pub(crate) const AUTHORITY_LOCK: &str = "bloodraven.authority";
 pub(crate) const SESSION_LOCK_PREFIX: &str = "bloodraven.session.";
 
 /// `ER_PARSE_ERROR`: its message quotes the statement.
-const PARSE_ERROR: u16 = 1064;
+pub(crate) const PARSE_ERROR: u16 = 1064;
 
 /// What a statement does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

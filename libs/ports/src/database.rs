@@ -4,7 +4,9 @@ use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
+use bloodraven_gtid::GtidSet;
 use bloodraven_types::group::SiteSpec;
+use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings};
 use bloodraven_types::observation::{
     BlockingSession, GuardObservation, ScheduledEvent, SemiSync, ServerExamination, ServerObservation,
 };
@@ -33,6 +35,15 @@ pub struct ApplicationSession {
     pub host: String,
     /// How long it has been in its state, in seconds.
     pub seconds: u64,
+}
+
+/// A replication applier that waits for a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BlockedApplier {
+    /// The applier's state, such as `Waiting for table metadata lock`.
+    pub state: String,
+    /// The sessions that hold the lock. Without the performance schema the holder is unknown, and every application session is listed.
+    pub sessions: Vec<ApplicationSession>,
 }
 
 /// The authority lock was taken.
@@ -192,6 +203,37 @@ pub trait DatabaseSession: Send + 'static {
 
     /// Ends a session; one that is gone already is no error.
     fn kill(&mut self, session: u64) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+
+    /// Kills sessions, in a number of round trips that does not depend on how many there are. Returns the ids of those that the account may
+    /// not kill. Sessions that close at the same moment can cut the batch short, so the caller lists the sessions again afterwards.
+    fn kill_all(
+        &mut self,
+        sessions: &[ApplicationSession],
+    ) -> impl Future<Output = Result<Vec<u64>, DatabaseError>> + Send;
+
+    /// The settings that decide whether the server holds and forwards all data, without the guard. This can block while commits hang.
+    fn settings(&mut self) -> impl Future<Output = Result<ServerSettings, DatabaseError>> + Send;
+
+    /// The configuration of the replication channels.
+    fn channel_settings(&mut self) -> impl Future<Output = Result<Vec<ChannelSettings>, DatabaseError>> + Send;
+
+    /// The commits that are in progress. This does not block while commits hang.
+    fn commit_activity(&mut self) -> impl Future<Output = Result<CommitActivity, DatabaseError>> + Send;
+
+    /// The applier's wait for a lock, if it has one.
+    fn blocked_applier(&mut self) -> impl Future<Output = Result<Option<BlockedApplier>, DatabaseError>> + Send;
+
+    /// Whether the server's binary log proves that none of these transactions changes data.
+    fn changes_no_data(&mut self, transactions: &GtidSet) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
+
+    /// Commits an empty transaction for each GTID. The server skips those that it has executed already.
+    fn commit_empty(&mut self, transactions: &GtidSet) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+
+    /// `SET GLOBAL event_scheduler = ON`. Refused on a server that was started with the scheduler `DISABLED`.
+    fn start_event_scheduler(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+
+    /// Sets `SOURCE_DELAY` on a replica whose applier is stopped.
+    fn set_source_delay(&mut self, seconds: u64) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// What a fence would wait for: statements that write and have run for at least `longer_than`, table and backup
     /// locks, commits that wait for an acknowledgement.

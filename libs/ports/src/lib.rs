@@ -30,7 +30,8 @@ pub use bus::{Bus, BusError};
 pub use cache::{Cache, CacheAddress, CacheError, CacheTaken, CacheTakeover, TakeoverError};
 pub use clock::Clock;
 pub use database::{
-    ApplicationSession, AuthorityTaken, Database, DatabaseError, DatabaseSession, ReplicationSource, ServerAddress,
+    ApplicationSession, AuthorityTaken, BlockedApplier, Database, DatabaseError, DatabaseSession, ReplicationSource,
+    ServerAddress,
 };
 pub use leadership::{LeaderError, LeaderStore, Leadership};
 pub use lease::{CERTIFICATE_END_TOLD_FROM, LeaseError, LeaseStore, SidecarError, Sidecars};

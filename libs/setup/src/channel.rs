@@ -84,10 +84,13 @@ fn follower(view: &View<'_>, site: &SiteName, channel: &Channel) -> Vec<Need> {
         let change = "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1, SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = 86400, \
                       SOURCE_HEARTBEAT_PERIOD = 1";
         let statements = ["STOP REPLICA", change, "START REPLICA"];
-        found.push(view.prepared(
-            Finding::error(detail).at(site),
-            follow(site, statements.map(Sql::new).to_vec()),
-        ));
+        // A failover sets the heartbeat when it re-points the replica, so a slow one does not stop it.
+        let rate = if channel.auto_position {
+            Finding::warning
+        } else {
+            Finding::error
+        };
+        found.push(view.prepared(rate(detail).at(site), follow(site, statements.map(Sql::new).to_vec())));
     } else if !channel.runs {
         let start = vec![Sql::new("START REPLICA")];
         found.push(view.prepared(Finding::error("replication does not run").at(site), follow(site, start)));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::{HELD_CONDITION, SiteSpec, SiteStatus};
 use bloodraven_types::preflight::{self, DryRun};
 use bloodraven_types::runbook::Section;
@@ -74,6 +75,7 @@ pub fn judge(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Finding> {
     for status in &group.status.sites {
         found.extend(site(group, status, now));
     }
+    found.extend(problems(group, objects));
     found.extend(pods(group, objects));
     found.extend(dns(group, objects));
     found.extend(updated_dns(group, objects));
@@ -154,6 +156,36 @@ fn site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding> {
         );
         let finding = certificate("the sidecar's certificate, or the controllers',", end, now);
         found.extend(finding.map(|finding| finding.at(&site).mended_by(mend)));
+    }
+    found
+}
+
+/// The problems of the fitness assessment that the dry run has not named. The dry run tries only one target, so a problem of another
+/// candidate is rated here as a failover to that site would rate it.
+fn problems(group: &Group, objects: &Objects) -> Vec<Finding> {
+    let named = |site: &SiteName, code: &str| {
+        let mut findings = objects.answer.iter().flat_map(|answer| &answer.findings);
+        findings.any(|finding| finding.site.as_ref() == Some(site) && finding.code.as_deref() == Some(code))
+    };
+    let mut found = Vec::new();
+    for status in &group.status.sites {
+        let Some(site) = group.site(&SiteName::new(&status.name)) else {
+            continue;
+        };
+        let is_primary = group.status.active_site.as_ref() == Some(&site.name);
+        for problem in status
+            .problems
+            .iter()
+            .filter(|problem| !named(&site.name, &problem.code))
+        {
+            let job = if is_primary { SiteJob::Source } else { SiteJob::Target };
+            let rate = match site.role {
+                SiteRole::ReadOnly => Finding::note,
+                SiteRole::PrimaryCandidate if problem.prevents(job) => Finding::error,
+                SiteRole::PrimaryCandidate | SiteRole::DisasterRecovery => Finding::warning,
+            };
+            found.push(rate(format!("{}: {}", problem.code, problem.message)).at(&site.name));
+        }
     }
     found
 }
@@ -287,6 +319,15 @@ fn updated_dns(group: &Group, objects: &Objects) -> Option<Finding> {
 
 /// What a planned failover would meet now. What passes by itself is left to the dry run that asks for it.
 fn of_dry_run(finding: &preflight::Finding, group: &Group, objects: &Objects) -> Option<Finding> {
+    if let (Some(code), Some(site)) = (&finding.code, &finding.site) {
+        // The assessment's message includes the fix.
+        let rate = if finding.severity == Weight::Blocks {
+            Finding::error
+        } else {
+            Finding::warning
+        };
+        return Some(rate(format!("{code}: {}", finding.detail)).at(site));
+    }
     let name = &group.key.name;
     let mend = match finding.check {
         Check::PrivilegeMissing | Check::ReplicationLoginFails => {

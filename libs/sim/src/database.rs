@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
-    ApplicationSession, AuthorityTaken, BlockingSession, Database, DatabaseError, DatabaseSession, GuardObservation,
-    ReplicationSource, SemiSync, ServerAddress, ServerExamination, ServerObservation,
+    ApplicationSession, AuthorityTaken, BlockedApplier, BlockingSession, Database, DatabaseError, DatabaseSession,
+    GuardObservation, ReplicationSource, SemiSync, ServerAddress, ServerExamination, ServerObservation,
 };
+use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings};
 use bloodraven_types::observation::ScheduledEvent;
 use bloodraven_types::{ServerUuid, SiteName};
 
@@ -308,6 +309,24 @@ impl Drop for SimSession {
     }
 }
 
+impl SimSession {
+    /// One round trip that works on the server's model directly.
+    async fn inspect<T>(&mut self, read: impl FnOnce(&mut Server, Duration) -> T) -> Result<T, DatabaseError> {
+        self.executed().await?;
+        let mut state = self.world.state();
+        let now = state.now();
+        let answer = state.servers.get_mut(&self.site).map(|server| read(server, now));
+        answer.ok_or_else(|| self.unexpected(Kind::Executed))
+    }
+
+    fn unsupported(&self, feature: &str) -> DatabaseError {
+        DatabaseError::Unsupported {
+            site: self.site.clone(),
+            detail: format!("the simulated server has no {feature}"),
+        }
+    }
+}
+
 impl DatabaseSession for SimSession {
     fn address(&self) -> &ServerAddress {
         &self.address
@@ -383,6 +402,56 @@ impl DatabaseSession for SimSession {
 
     async fn kill(&mut self, session: u64) -> Result<(), DatabaseError> {
         self.done(Statement::Kill(session)).await
+    }
+
+    async fn kill_all(&mut self, sessions: &[ApplicationSession]) -> Result<Vec<u64>, DatabaseError> {
+        let mut denied = Vec::new();
+        for session in sessions {
+            match self.kill(session.id).await {
+                Err(error) if error.is_denied_kill() => denied.push(session.id),
+                killed => killed?,
+            }
+        }
+        Ok(denied)
+    }
+
+    async fn settings(&mut self) -> Result<ServerSettings, DatabaseError> {
+        self.inspect(|server, _| server.reported_settings()).await
+    }
+
+    async fn channel_settings(&mut self) -> Result<Vec<ChannelSettings>, DatabaseError> {
+        self.inspect(|server, _| server.settings.channels.clone()).await
+    }
+
+    async fn commit_activity(&mut self) -> Result<CommitActivity, DatabaseError> {
+        let mut activity = CommitActivity::default();
+        activity.semi_sync = self.semi_sync().await?.source;
+        (activity.waiting, activity.gtid_executed) = self
+            .inspect(|server, now| (server.waiting_commit(now), server.set_as_told()))
+            .await?;
+        Ok(activity)
+    }
+
+    /// A simulated applier is slow or stopped, but never waits for a lock.
+    async fn blocked_applier(&mut self) -> Result<Option<BlockedApplier>, DatabaseError> {
+        self.inspect(|_, _| None).await
+    }
+
+    /// Every simulated transaction writes a row.
+    async fn changes_no_data(&mut self, transactions: &GtidSet) -> Result<bool, DatabaseError> {
+        self.inspect(|_, _| transactions.is_empty()).await
+    }
+
+    async fn commit_empty(&mut self, _transactions: &GtidSet) -> Result<(), DatabaseError> {
+        Err(self.unsupported("empty transactions"))
+    }
+
+    async fn start_event_scheduler(&mut self) -> Result<(), DatabaseError> {
+        self.inspect(|server, _| server.event_scheduler = true).await
+    }
+
+    async fn set_source_delay(&mut self, _seconds: u64) -> Result<(), DatabaseError> {
+        Err(self.unsupported("SOURCE_DELAY"))
     }
 
     async fn fence_blockers(&mut self, longer_than: Duration) -> Result<Vec<BlockingSession>, DatabaseError> {

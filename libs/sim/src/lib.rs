@@ -25,6 +25,7 @@ mod execution;
 mod fault_point;
 mod guard;
 mod held_up;
+mod inspection;
 pub mod invariant;
 pub mod journal;
 pub mod lease;

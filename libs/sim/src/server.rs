@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{ApplicationSession, BlockerKind, BlockingSession, ServerExamination, ServerObservation};
+use bloodraven_types::inspection::ServerSettings;
 use bloodraven_types::observation::{EventStatus, GtidMode, ScheduledEvent};
 use bloodraven_types::reclone::GIVEN_UP;
 use bloodraven_types::{ServerUuid, SiteName};
@@ -95,6 +96,8 @@ pub struct Server {
     pub gtid_mode: GtidMode,
     /// What the pre-checks find beside its blockers; the source's side of semi-sync is in it.
     pub examination: ServerExamination,
+    /// The settings that it reports to the fitness assessment.
+    pub settings: ServerSettings,
     /// The replica's side of semi-sync; absent without its plugin.
     pub semi_sync_replica: Option<bool>,
     /// How it is reached.
@@ -159,6 +162,7 @@ impl Server {
             authority: None,
             clone_session: None,
             next_number: 1,
+            settings: ServerSettings::default(),
         }
     }
 

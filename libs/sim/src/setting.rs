@@ -146,6 +146,7 @@ impl Setting {
                 server_uuid: uuid_of(SOURCE),
                 wait_count,
             }),
+            excluded: Vec::new(),
         }
     }
 

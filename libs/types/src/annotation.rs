@@ -50,6 +50,13 @@ pub const EMERGENCY_CHOICE: &str = "bloodraven.shipstream.io/emergency-choice";
 /// Asks for a site's data to be replaced by another site's: `<site>:gtidPrefix=<prefix>` or `<site>:confirm=<group>`.
 pub const RECLONE_SITE: &str = "bloodraven.shipstream.io/reclone-site";
 
+/// The sites that an administrator works on: `<site>[,<site>]`. A paused site is not repaired, promoted, read from or counted as an
+/// acknowledger. It is still fenced if it is writable.
+pub const PAUSED_SITES: &str = "bloodraven.shipstream.io/paused-sites";
+/// Accepts the data of sites that may differ from the primary's: `<site>=<time>[,<site>=<time>]`. Problems that were first seen up to that
+/// RFC 3339 time no longer require a reclone.
+pub const ACCEPTED_DATA: &str = "bloodraven.shipstream.io/accepted-data";
+
 /// The most bytes that the value of a one-shot action has: two of the longest site names and every override fit twice. An annotation may
 /// have 256 KiB, which no Event, log line or message is to carry.
 pub const LONGEST_VALUE: usize = 512;

@@ -55,6 +55,9 @@ pub struct EmergencyFailover {
     /// What that server had committed itself when it was seen last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_gtid_set: Option<String>,
+    /// Whether the primary responded but its commits hung. `cause` is then that of a group without a writer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub commits_blocked: bool,
     /// When the loss was told.
     pub start_time: Timestamp,
     /// When the claim was taken.
@@ -87,6 +90,13 @@ pub struct EmergencyFailover {
     /// What other servers that answered have, and the target has not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left_behind: Option<String>,
+    /// The transactions that the former primary or another site is known to have had, and that the promoted site lacks. Omitted when the
+    /// set is very long.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_gtid: Option<String>,
+    /// How many transactions that is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_transaction_count: Option<u64>,
     /// Whose sets were known when the target was chosen, where that is enough to know every write that was ever acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ackers_heard: Option<AckersHeard>,
@@ -154,6 +164,9 @@ pub struct CandidateStatus {
     /// that starts anew loses just this. Absent while its receiver was not seen to have heard of a source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unapplied_gtid: Option<String>,
+    /// Its `SOURCE_DELAY` before this failover, in seconds. If the failover has to suspend the delay, it restores this value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_delay_seconds: Option<u64>,
 }
 
 /// Everything that the old primary had acknowledged is in the sets of these sites (`spec.durability: SemiSync`).

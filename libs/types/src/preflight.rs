@@ -55,6 +55,9 @@ pub struct Finding {
     /// For how long it has been so, in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seconds: Option<u64>,
+    /// The code of the site's problem, if the finding is one of `status.sites[].problems`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<String>,
     /// What was found; the same text for as long as it is the same thing.
     pub detail: String,
 }
@@ -89,6 +92,7 @@ impl Finding {
             session: None,
             user: None,
             seconds: None,
+            code: None,
             detail: detail.into(),
         }
     }
@@ -131,6 +135,9 @@ impl fmt::Display for Finding {
             write!(f, " on \"{site}\"")?;
         }
         write!(f, ": ")?;
+        if let Some(code) = &self.code {
+            write!(f, "{code}: ")?;
+        }
         if let Some(session) = self.session {
             let user = self.user.as_deref().unwrap_or_default();
             write!(f, "session {session} of {user}: ")?;

@@ -54,7 +54,10 @@ fn row(finding: &Finding) -> Vec<String> {
                 .seconds
                 .map(|seconds| duration_text(Duration::from_secs(seconds))),
         ),
-        finding.detail.clone(),
+        finding
+            .code
+            .as_ref()
+            .map_or_else(|| finding.detail.clone(), |code| format!("{code}: {}", finding.detail)),
     ]
 }
 

@@ -12,6 +12,8 @@ use crate::common::step_context::StepContext;
 /// How often the lease is written before the attempt is given up: its former holder gives it back once, and that is all that
 /// may come in between.
 const ATTEMPTS: usize = 4;
+/// A planned failover does not begin while a write to the API server takes this long.
+const SLOW_WRITE: Duration = Duration::from_secs(1);
 
 /// The lease as it is, read while other evidence is gathered; it is no proof and needs to be none. Nothing in a group without.
 pub(crate) async fn known<S: GroupStore>(store: &S, group: &Group) -> Result<Option<WriteLease>, LeaseError> {
@@ -22,8 +24,56 @@ pub(crate) async fn known<S: GroupStore>(store: &S, group: &Group) -> Result<Opt
     }
 }
 
-/// Gives the lease to a server by a conditioned write. The caller holds the claim and has proven the former holder's fence, and
-/// sends the statement that opens the server next: there is time for it until the lease would have to be given once more.
+/// The time in which a server that was given the lease may be opened.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OpeningWindow {
+    /// Monotonic; absent in a group without a lease.
+    ends: Option<Duration>,
+}
+
+impl OpeningWindow {
+    pub(crate) const UNLIMITED: Self = Self { ends: None };
+
+    /// Checked right before the statement that opens the server.
+    pub(crate) fn check(self, clock: &impl Clock) -> Result<(), String> {
+        if self.ends.is_some_and(|ends| clock.monotonic() >= ends) {
+            return Err("the lease was given too long ago to open the server on it".to_owned());
+        }
+        Ok(())
+    }
+}
+
+/// Writes the grant over `known`. If the answer leaves too little time to open the server, the grant is repeated with a longer duration:
+/// whoever revokes it waits for that duration, while the server's sidecar counts only the configured one.
+pub(crate) async fn grant<S: GroupStore, C: Clock>(
+    store: &S,
+    clock: &C,
+    group: &Group,
+    known: Option<&WriteLease>,
+    to: &HolderIdentity,
+) -> Result<OpeningWindow, LeaseError> {
+    let configured = LeaseDuration::from_duration(group.spec.sidecar.lease_timeout.get());
+    let base = known.map_or(configured, |lease| lease.duration.max(configured)).get();
+    let (mut known, mut extension) = (known.cloned(), Duration::ZERO);
+    loop {
+        let duration = LeaseDuration::from_duration(base + extension);
+        let content = match &known {
+            Some(lease) => change::granted(lease, to, duration),
+            None => change::first(to, duration, LeaseEpoch::default()),
+        };
+        let sent = clock.monotonic();
+        known = Some(store.write_lease(&group.key, known.as_ref(), &content).await?);
+        let latency = clock.monotonic().saturating_sub(sent);
+        if latency < OPEN_WITHIN / 2 + extension || extension == change::MAX_EXTENSION {
+            return Ok(OpeningWindow {
+                ends: Some(sent + OPEN_WITHIN + extension),
+            });
+        }
+        extension = change::extension_for(latency);
+    }
+}
+
+/// Gives the lease to a server by a conditioned write. The caller holds the claim and has proven the former holder's fence.
 ///
 /// # Errors
 /// Says why the server must not be opened now.
@@ -32,22 +82,14 @@ pub(crate) async fn give<S: GroupStore, C: Clock>(
     group: &Group,
     known: Result<Option<WriteLease>, LeaseError>,
     to: &HolderIdentity,
-) -> Result<(), String> {
+) -> Result<OpeningWindow, String> {
     if !group.spec.write_lease.enabled {
-        return Ok(());
+        return Ok(OpeningWindow::UNLIMITED);
     }
-    let duration = LeaseDuration::from_duration(group.spec.sidecar.lease_timeout.get());
     let mut known = known.map_err(|error| error.to_string())?;
     for _ in 0..ATTEMPTS {
-        let content = match &known {
-            Some(lease) => change::granted(lease, to, duration),
-            None => change::first(to, duration, LeaseEpoch::default()),
-        };
-        let sent = clock.monotonic();
-        match store.write_lease(&group.key, known.as_ref(), &content).await {
-            // The new holder's sidecar counts from a second before it first sees the server open.
-            Ok(_) if clock.monotonic().saturating_sub(sent) < OPEN_WITHIN / 2 => return Ok(()),
-            Ok(lease) => known = Some(lease),
+        match grant(store, clock, group, known.as_ref(), to).await {
+            Ok(window) => return Ok(window),
             Err(LeaseError::Conflict { .. }) => {
                 let was_free = known.is_some_and(|lease| lease.state == LeaseState::Released);
                 known = store.read_lease(&group.key).await.map_err(|error| error.to_string())?;
@@ -65,6 +107,17 @@ pub(crate) async fn give<S: GroupStore, C: Clock>(
         }
     }
     Err(format!("the write lease could not be given to {to}"))
+}
+
+/// Why the API server is too slow to fence the source: about ten writes lie between the fence and the promotion.
+pub(crate) async fn slow_api_server<S: GroupStore, C: Clock>(store: &S, clock: &C, group: &Group) -> Option<String> {
+    let lease = known(store, group).await.ok().flatten()?;
+    let began = clock.monotonic();
+    // A conflict with the holder's renewal takes as long as a write.
+    drop(store.rehearse_lease(&group.key, Some(&lease), &lease.content()).await);
+    (clock.monotonic().saturating_sub(began) >= SLOW_WRITE).then(|| {
+format!("a write to the API server takes {SLOW_WRITE:?} or more, and the write outage would last about ten of them; check its latency, etcd and admission webhooks")
+})
 }
 
 /// Why a site could not hold the lease once it is primary (X-LEASE-03); nothing when it could, or when there is no lease.

@@ -17,7 +17,9 @@ use bloodraven_types::{Group, SiteState};
 use crate::common::probe;
 use crate::common::step_context::StepContext;
 
-/// How long one server is given to be heard of.
+/// How long a receiver may take to connect to another server: about twenty round trips between distant sites.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a killed applier may take to exit.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// How old the applier's position may be: parallel workers tell theirs three times a second.
 const POSITION_AGE: Duration = Duration::from_millis(350);
@@ -89,15 +91,14 @@ async fn waits_for<S: DatabaseSession>(
 
 /// Whether the receiver stays connected to the server that it was pointed to: one that refuses what is asked of it is gone at the second look.
 async fn is_heard<S: DatabaseSession>(session: &mut S, clock: &impl Clock) -> Result<bool, DatabaseError> {
-    let end = clock.monotonic().saturating_add(PATIENCE);
+    let end = clock.monotonic().saturating_add(CONNECT_TIMEOUT);
     let mut was_connected = false;
     while clock.monotonic() < end {
-        let connected = session
-            .observe()
-            .await?
-            .channels
-            .iter()
-            .any(|channel| channel.io_running);
+        let channels = session.observe().await?.channels;
+        let connected = channels.iter().any(|channel| channel.io_running);
+        if !connected && channels.iter().any(|channel| channel.io_error.is_some()) {
+            return Ok(false);
+        }
         if connected && was_connected {
             return Ok(true);
         }

@@ -18,6 +18,8 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// What the sites answered is asked again when a server would be opened on it later than this: the slowest answer, and a claim that was read at
 /// once. While an API server is silent another site may have been opened.
 const ANSWERS_HOLD_FOR: Duration = Duration::from_secs(3);
+/// How long a site may take to answer again, on the session that its first answer left open.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(400);
 /// `ER_CON_COUNT_ERROR` and `ER_TOO_MANY_USER_CONNECTIONS`.
 const TOO_MANY_SESSIONS: [u16; 2] = [1040, 1203];
 
@@ -47,13 +49,18 @@ pub async fn one<D: Database, S: GroupStore, C: Clock>(ctx: &StepContext<D, S, C
     one_within(ctx, site, PATIENCE).await
 }
 
-/// Whether a server may still be opened on what was asked at `began`; if not, what is in the way.
-pub(crate) fn still_holds(clock: &impl Clock, began: Duration) -> Result<(), String> {
-    let age = clock.monotonic().saturating_sub(began);
-    if age > ANSWERS_HOLD_FOR {
-        return Err(format!("what the sites answered is {age:?} old by now"));
+/// New answers, if those that were asked for at `began` are too old to open a server on. A slow API server ages them on every attempt, so
+/// the sites are asked again after the lease was written, and briefly: the time to open the server is running.
+pub(crate) async fn refreshed<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    except: &[&SiteName],
+    began: Duration,
+) -> Option<Answers> {
+    if ctx.clock.monotonic().saturating_sub(began) <= ANSWERS_HOLD_FOR {
+        return None;
     }
-    Ok(())
+    Some(sites_within(ctx, group, except, REFRESH_TIMEOUT).await)
 }
 
 /// What an answer says of a site's server, as the status tells it.

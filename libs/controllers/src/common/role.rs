@@ -51,14 +51,25 @@ pub(crate) async fn stop_for_emergency<S: DatabaseSession>(
     session.stop_replica().await
 }
 
+/// Lets a replica that is on record as an acknowledger acknowledge from its next connection on.
+pub(crate) async fn enable_acknowledgements<S: DatabaseSession>(
+    session: &mut S,
+    group: &Group,
+) -> Result<(), DatabaseError> {
+    let site = &session.address().site;
+    let is_acker = group
+        .site(site)
+        .is_some_and(|site| durability::is_acker(&group.spec, site));
+    if is_acker && durability::is_listed(group, site) {
+        session.set_semi_sync_replica(true).await?;
+    }
+    Ok(())
+}
+
 /// Starts both threads of a replica whose source has just been set. One that may acknowledge does so from the first moment on.
 pub(crate) async fn start_replica<S: DatabaseSession>(session: &mut S, group: &Group) -> Result<(), DatabaseError> {
     if durability::wait_count(&group.spec).is_some() {
-        let site = session.address().site.clone();
-        let is_acker = group.site(&site).is_some_and(|site| site.role.may_acknowledge());
-        if is_acker && durability::is_listed(group, &site) {
-            session.set_semi_sync_replica(true).await?;
-        }
+        enable_acknowledgements(session, group).await?;
         session.start_receiver().await?;
         session.set_semi_sync_source(false).await?;
     }

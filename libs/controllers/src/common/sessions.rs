@@ -7,8 +7,8 @@ use bloodraven_ports::{Database, DatabaseError, DatabaseSession, ServerAddress};
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{Group, SiteName};
 
-/// At most this many idle sessions are kept for one server: one to act on and one to look with.
-const IDLE_PER_SERVER: usize = 2;
+/// At most this many idle sessions are kept for one server: one each to act, to probe and to inspect.
+const IDLE_PER_SERVER: usize = 3;
 
 /// Idle sessions by server. A session is out of the map while it is used, and comes back only when it is sound.
 pub struct Sessions<D: Database> {

@@ -11,6 +11,7 @@ use bloodraven_types::{Group, GroupKey, RunRef, Timestamp};
 
 use crate::common::admissions::Admissions;
 use crate::common::copies::Copies;
+use crate::common::errant::ErrantProofs;
 use crate::common::restarts::Restarts;
 use crate::common::sessions::Sessions;
 
@@ -32,6 +33,8 @@ pub struct StepContext<D: Database, S: GroupStore, C: Clock> {
     pub restarts: Restarts,
     /// Which followers have the applications' tables.
     pub copies: Copies,
+    /// Which errant transactions change no data.
+    pub errant: ErrantProofs,
 }
 
 /// One command as it reached this process.
@@ -172,6 +175,7 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
             admissions: Admissions::default(),
             restarts: Restarts::default(),
             copies: Copies::default(),
+            errant: ErrantProofs::default(),
         }
     }
 

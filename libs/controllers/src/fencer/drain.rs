@@ -1,5 +1,9 @@
-//! Draining the source: application sessions are ended until none is left or the time for that is over.
+//! Draining the source: application sessions are killed until those that were open at the fence are gone, or the time for that is over.
+//!
+//! A client that reconnects at once would keep the drain going until its deadline. Its new sessions are killed too, but not waited for: they
+//! cannot write, and they are killed again when the source becomes a replica.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bloodraven_failover::claim;
@@ -31,14 +35,27 @@ struct Look<S> {
 
 /// One pass over the source's sessions.
 enum Pass {
-    Empty,
-    /// Sessions were found; one of them and those that the controllers' account may not end are named.
-    Left {
-        count: u32,
-        example: Option<NamedSession>,
+    /// The sessions that the first pass found are gone, except for those that the controllers' account may not kill.
+    Done {
         protected: Vec<NamedSession>,
     },
+    /// Some of them were still there; one is named.
+    Left {
+        count: u32,
+        example: NamedSession,
+    },
     Unfenced(String),
+}
+
+/// The progress of a drain.
+#[derive(Default)]
+struct Progress {
+    /// The sessions that a `KILL` was sent for.
+    targeted: BTreeSet<u64>,
+    /// How many of them are gone, as far as is known.
+    killed: u32,
+    /// The sessions that the first pass found.
+    original: Option<BTreeSet<u64>>,
 }
 
 /// Ends the source's application sessions.
@@ -63,23 +80,14 @@ pub async fn drain<D: Database, S: GroupStore, C: Clock>(
         ));
     };
     let mut early = early.filter(|look| *look.session.address() == address);
-    let mut killed = 0_u32;
-    let mut looks_again = false;
+    let mut progress = Progress::default();
     let start = ctx.clock.monotonic();
     loop {
         let began = ctx.clock.monotonic();
-        let left = match one_pass(ctx, (early.take(), &address), given, &mut killed).await {
-            Ok(Pass::Empty) => return Ok(drained(Some(0), killed, None)),
-            Ok(Pass::Left {
-                count,
-                example,
-                protected,
-            }) => {
+        let left = match one_pass(ctx, (early.take(), &address), given, &mut progress).await {
+            Ok(Pass::Done { protected }) => return Ok(done(progress.killed, protected)),
+            Ok(Pass::Left { count, example }) => {
                 loss.answered();
-                if only_protected(count, &protected) {
-                    // Nothing would change by waiting for them: they cannot write, and the fencer may not end them.
-                    return Ok(left_alone(count, killed, protected));
-                }
                 Ok((count, example))
             }
             Ok(Pass::Unfenced(detail)) => return Ok(failed(Reason::SourceUnfenced, detail)),
@@ -94,29 +102,22 @@ pub async fn drain<D: Database, S: GroupStore, C: Clock>(
         // A silent source is waited for past the deadline, until it answers or its loss window is over: the next step would begin
         // a window of its own, and the run needs the source's answer before it goes on anyway (PF-LOS-01).
         if ctx.clock.now() >= given.command.deadline && loss.is_answering() {
-            return Ok(out_of_time(given, left, killed));
+            return Ok(out_of_time(given, left, progress.killed));
         }
         if cancel.is_set() {
             return Err(Refused::Cancelled);
         }
-        // Clients that come back at once are not there yet right after their sessions were ended, and always are after a longer pause.
-        looks_again = !looks_again;
-        let taken = ctx.clock.monotonic().saturating_sub(start);
         ctx.clock
-            .sleep(if looks_again { FIRST_PAUSE } else { pause(taken) })
+            .sleep(pause(ctx.clock.monotonic().saturating_sub(start)))
             .await;
     }
 }
 
 /// The end of a drain whose time is over: how many sessions are left, and one of them, or why the last pass failed.
-fn out_of_time(
-    given: &GivenCommand<DrainSource>,
-    left: Result<(u32, Option<NamedSession>), String>,
-    killed: u32,
-) -> Fact {
+fn out_of_time(given: &GivenCommand<DrainSource>, left: Result<(u32, NamedSession), String>, killed: u32) -> Fact {
     match left {
         Ok((left, example)) => {
-            let session = example.map(|session| session.to_string());
+            let session = example.to_string();
             tracing::warn!(group = %given.about.group, run = %given.about.run_id, site = %given.command.source, left, killed, session, "planned failover: clients come back to the source as fast as their sessions are ended, or these do not end; they cannot write");
             drained(Some(left), killed, None)
         }
@@ -176,7 +177,7 @@ async fn one_pass<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     (early, address): (Option<Look<D::Session>>, &ServerAddress),
     given: &GivenCommand<DrainSource>,
-    killed: &mut u32,
+    progress: &mut Progress,
 ) -> Result<Pass, DatabaseError> {
     let Look {
         mut session,
@@ -196,28 +197,33 @@ async fn one_pass<D: Database, S: GroupStore, C: Clock>(
         return Ok(Pass::Unfenced("the source is no longer read-only".to_owned()));
     }
     let applications = applications?;
-    let mut protected = Vec::new();
-    for application in &applications {
-        match session.kill(application.id).await {
-            Ok(()) => *killed = killed.saturating_add(1),
-            // An account with more rights than ours: it is left, counted as such, and cannot write.
-            Err(error) if error.is_denied_kill() => protected.push(named(application)),
-            Err(error @ DatabaseError::Refused { .. }) => {
-                tracing::warn!(session = application.id, user = application.user, %error, "a session cannot be ended");
-            }
-            Err(error) => return Err(error),
+    let denied = match session.kill_all(&applications).await {
+        Err(error @ DatabaseError::Refused { .. }) => {
+            tracing::warn!(%error, "a session cannot be ended");
+            Vec::new()
         }
-    }
+        denied => denied?,
+    };
     ctx.sessions.put(session);
-    let count = u32::try_from(applications.len()).unwrap_or(u32::MAX);
-    Ok(if count == 0 {
-        Pass::Empty
-    } else {
-        Pass::Left {
-            count,
-            example: applications.first().map(named),
-            protected,
-        }
+    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+    let (protected, killed): (Vec<_>, Vec<_>) = applications.iter().partition(|session| denied.contains(&session.id));
+    progress.targeted.extend(killed.iter().map(|session| session.id));
+    let original = progress
+        .original
+        .get_or_insert_with(|| applications.iter().map(|session| session.id).collect());
+    let survivors: Vec<_> = killed
+        .into_iter()
+        .filter(|session| original.contains(&session.id))
+        .collect();
+    progress.killed = count(progress.targeted.len() - survivors.len());
+    Ok(match survivors.first() {
+        Some(session) => Pass::Left {
+            count: count(applications.len()),
+            example: named(session),
+        },
+        None => Pass::Done {
+            protected: protected.into_iter().map(named).collect(),
+        },
     })
 }
 
@@ -229,16 +235,13 @@ fn named(session: &ApplicationSession) -> NamedSession {
     }
 }
 
-fn only_protected(count: u32, protected: &[NamedSession]) -> bool {
-    usize::try_from(count).is_ok_and(|count| count == protected.len())
-}
-
-fn left_alone(count: u32, killed: u32, protected_sessions: Vec<NamedSession>) -> Fact {
+/// Nothing would change by waiting for the protected sessions: they cannot write, and the fencer may not kill them.
+fn done(killed: u32, protected_sessions: Vec<NamedSession>) -> Fact {
     for session in &protected_sessions {
         tracing::warn!(%session, "a session cannot be ended: its account has more rights than the controllers'");
     }
     Fact::Drained(Drained {
-        remaining_connections: Some(count),
+        remaining_connections: u32::try_from(protected_sessions.len()).ok(),
         killed,
         error: None,
         protected_sessions,

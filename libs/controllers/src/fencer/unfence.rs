@@ -96,8 +96,15 @@ async fn on_source<D: Database, S: GroupStore, C: Clock>(
     // The target may hold the lease by now, and the source has given it back since it was fenced.
     let holder = HolderIdentity::new(command.source.clone(), source.server_uuid);
     let lease_given = lease::give((&ctx.store, &ctx.clock), &group, lease, &holder).await;
-    lease_given.map_err(StepError::NotYet)?;
-    probe::still_holds(&ctx.clock, began).map_err(StepError::NotYet)?;
+    let window = lease_given.map_err(StepError::NotYet)?;
+    let answers = match probe::refreshed(ctx, &group, &except, began).await {
+        Some(answers) => match judge_source(&group, given, &source, &answers)? {
+            Some(fact) => return Ok(seen(fact, &source, *sent)),
+            None => answers,
+        },
+        None => answers,
+    };
+    window.check(&ctx.clock).map_err(StepError::NotYet)?;
     *sent = true;
     open(given, (session, &group.spec), &answers).await
 }

@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::durability;
+use bloodraven_failover::detection::Look;
 use bloodraven_failover::gtids::applied_all;
+use bloodraven_failover::{durability, emergency};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerObservation};
 use bloodraven_types::emergency::{DrainRelay, RelayDrained, RelayNotDrained};
-use bloodraven_types::{Fact, Group};
+use bloodraven_types::{Fact, Group, SiteName};
 
 use crate::common::authority::{Authority, StepError};
 use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
-use crate::common::{partial_transaction, role};
+use crate::common::{partial_transaction, probe, role};
+use crate::lag_watcher::applier_locks::ApplierLocks;
 
 /// The longest single wait in the server.
 const SLICE: Duration = Duration::from_secs(1);
@@ -23,6 +25,9 @@ const STANDSTILL: Duration = Duration::from_secs(30);
 const UNPROMISED: Duration = Duration::from_secs(2);
 /// An authority that takes longer to take is taken anew.
 const AUTHORITY: Duration = Duration::from_secs(10);
+
+/// How long another candidate may take to respond while the target applies. It is most likely still down.
+const RIVAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Drain<'a, D: Database, S: GroupStore, C: Clock> {
     ctx: &'a StepContext<D, S, C>,
@@ -38,6 +43,11 @@ struct Drain<'a, D: Database, S: GroupStore, C: Clock> {
     group: Option<Group>,
     /// What was executed at the last progress, and when that was.
     progress: (GtidSet, Duration),
+    /// When this drain began, monotonic.
+    began: Duration,
+    locks: ApplierLocks,
+    /// Whether the site that has the rest is known to have applied it. Only then can it send it.
+    is_supplier_ready: bool,
 }
 
 /// Waits until the target has executed all that it had received. An applier that is stopped is started, one that delays is
@@ -64,6 +74,9 @@ pub async fn drain_relay<D: Database, S: GroupStore, C: Clock>(
         fetching: false,
         group: None,
         progress: (GtidSet::new(), ctx.clock.monotonic()),
+        began: ctx.clock.monotonic(),
+        locks: ApplierLocks::default(),
+        is_supplier_ready: false,
     };
     loop {
         if let Some(fact) = drain.turn().await? {
@@ -130,11 +143,15 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         if executed.contains(&self.goal) {
             return Ok(Some(Fact::RelayDrained(RelayDrained {
                 target_server_uuid: target.server_uuid,
+                killed_sessions: self.locks.killed(),
             })));
         }
         let missing = self.goal.subtract(&executed);
         if self.fetch(session, &target).await? {
             return Ok(None);
+        }
+        if let Some(detail) = self.remove_obstacles(session, &missing).await? {
+            return Ok(Some(not_drained(detail, &missing)));
         }
         if let Some(detail) = self.hopeless(&target, &executed) {
             return Ok(Some(not_drained(detail, &missing)));
@@ -147,8 +164,108 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
             self.started = true;
             self.progress.1 = self.ctx.clock.monotonic();
         }
-        session.wait_for_executed(&self.given.command.gtid_set, SLICE).await?;
-        Ok(None)
+        if session.wait_for_executed(&self.given.command.gtid_set, SLICE).await? {
+            return Ok(None);
+        }
+        Ok(self.faster_candidate().await.map(|site| {
+            Fact::RelayNotDrained(RelayNotDrained {
+                detail: format!(
+                    "\"{site}\" responds and may be promoted before \"{}\" has applied its relay log",
+                    self.given.command.target
+                ),
+                missing: String::new(),
+                superseded: true,
+            })
+        }))
+    }
+
+    /// Clears the way for the target's applier, and for that of the site which has the rest. Returns an obstacle that cannot be removed.
+    async fn remove_obstacles(
+        &mut self,
+        target: &mut D::Session,
+        missing: &GtidSet,
+    ) -> Result<Option<String>, DatabaseError> {
+        let Some(grace) = self
+            .group
+            .as_ref()
+            .map(|group| group.spec.planned_failover.fence_grace.get())
+        else {
+            return Ok(None);
+        };
+        if let Some(obstacle) = self.locks.clear(target, &self.ctx.clock, grace).await? {
+            return Ok(Some(obstacle));
+        }
+        let Some(from) = self.given.command.from.as_ref().filter(|_| !self.is_supplier_ready) else {
+            return Ok(None);
+        };
+        // The supplier's failures are not the target's. If they last, the target makes no progress and the sites are surveyed again.
+        Ok(self
+            .prepare_supplier(from, missing, grace)
+            .await
+            .unwrap_or_else(|error| {
+                tracing::debug!(site = %from, ?error, "the site that has the missing transactions is not ready yet");
+                None
+            }))
+    }
+
+    /// A replica can send only what it has applied. One that has acknowledged transactions in its relay log is made to apply them, even
+    /// against its delay; the delay is restored when the site is re-pointed.
+    async fn prepare_supplier(
+        &mut self,
+        from: &SiteName,
+        missing: &GtidSet,
+        grace: Duration,
+    ) -> Result<Option<String>, StepError> {
+        let Some(site) = self.group.as_ref().and_then(|group| group.site(from)) else {
+            return Ok(None);
+        };
+        let seen = probe::one(self.ctx, site).await.map_err(StepError::NotYet)?;
+        self.is_supplier_ready = applied_all(&seen)
+            || seen
+                .gtid_executed
+                .parse::<GtidSet>()
+                .is_ok_and(|executed| executed.contains(missing));
+        if self.is_supplier_ready {
+            return Ok(None);
+        }
+        if let Some(error) = seen.channels.iter().find_map(|channel| channel.sql_error.as_ref()) {
+            return Ok(Some(format!(
+                "only \"{from}\" has them, and its applier fails: {error}"
+            )));
+        }
+        let deadline = self.ctx.clock.now().after(AUTHORITY);
+        let Authority { mut session, .. } = self
+            .ctx
+            .authority(from, &self.given.about, deadline, self.cancel)
+            .await?;
+        let delays = seen.channels.iter().any(|channel| channel.delay_seconds > 0);
+        if delays || seen.channels.iter().any(|channel| !channel.sql_running) {
+            tracing::warn!(run = %self.given.about.run_id, site = %from, delays, "the applier is started for what was received");
+            session.apply_relay_log(delays).await?;
+        }
+        let obstacle = self.locks.clear(&mut session, &self.ctx.clock, grace).await?;
+        self.ctx.give_back(session).await;
+        Ok(obstacle)
+    }
+
+    /// A candidate that is worth another survey, since it could be promoted without waiting for the target: typically the former primary, back
+    /// after a crash.
+    async fn faster_candidate(&self) -> Option<SiteName> {
+        let group = self.group.as_ref()?;
+        let waited = self.ctx.clock.monotonic().saturating_sub(self.began);
+        let probes = emergency::rivals(group, waited)
+            .into_iter()
+            .map(|(site, is_chosen)| async move {
+                let Look::Answered(answer) = probe::detect(self.ctx, site, RIVAL_TIMEOUT).await else {
+                    return None;
+                };
+                let has_all = answer
+                    .gtid_executed
+                    .parse::<GtidSet>()
+                    .is_ok_and(|executed| executed.contains(&self.goal));
+                (answer.is_fenced() && applied_all(&answer) && has_all || is_chosen).then(|| site.name.clone())
+            });
+        futures::future::join_all(probes).await.into_iter().flatten().next()
     }
 
     /// Lets the target replicate from the site that has what it lacks, once it has applied all that it has received itself: a
@@ -211,5 +328,6 @@ fn not_drained(detail: String, missing: &GtidSet) -> Fact {
     Fact::RelayNotDrained(RelayNotDrained {
         detail,
         missing: missing.to_string(),
+        superseded: false,
     })
 }

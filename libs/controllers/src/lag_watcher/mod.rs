@@ -1,5 +1,6 @@
 //! The lag watcher: waits until a target has applied everything that it must have.
 
+mod applier_locks;
 pub mod catch_up;
 pub mod drain_relay;
 

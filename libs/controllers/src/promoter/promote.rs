@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bloodraven_failover::claim::NotLive;
-use bloodraven_failover::judge::{self, Bound, GateRefusal, TargetState};
+use bloodraven_failover::judge::{self, Answers, Bound, GateRefusal, TargetState};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerObservation};
 use bloodraven_types::command::PromoteTarget;
@@ -204,15 +204,12 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
                 .claimed(&self.given.about, command.deadline, self.cancel)
                 .await?;
         }
-        probe::still_holds(&self.ctx.clock, began).map_err(StepError::NotYet)?;
-        let gate = judge::gate(
-            &group,
-            (&command.source, &command.target),
-            self.bound(),
-            target,
-            &answers,
-        );
-        let peers = match gate {
+        let bound = Bound {
+            fenced: &self.fenced.clone(),
+            ..self.bound()
+        };
+        let gate = |answers: &Answers| judge::gate(&group, (&command.source, &command.target), bound, target, answers);
+        let peers = match gate(&answers) {
             Ok(peers) => peers,
             Err(shut) => return self.refused_by_gate(shut),
         };
@@ -222,8 +219,13 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
             let holder = HolderIdentity::new(command.target.clone(), target.server_uuid);
             let ports = (&self.ctx.store, &self.ctx.clock);
             let lease_given = lease::give(ports, &group, lease, &holder).await;
-            lease_given.map_err(StepError::NotYet)?;
-            probe::still_holds(&self.ctx.clock, began).map_err(StepError::NotYet)?;
+            let window = lease_given.map_err(StepError::NotYet)?;
+            if let Some(answers) = probe::refreshed(self.ctx, &group, &except, began).await
+                && let Err(shut) = gate(&answers)
+            {
+                return self.refused_by_gate(shut);
+            }
+            window.check(&self.ctx.clock).map_err(StepError::NotYet)?;
             let before = std::mem::replace(&mut self.reached, PromotionReach::MayBeWritable);
             self.sent = true;
             if let Err(error) = role::open_for_writes(session, &group.spec).await {

@@ -8,15 +8,17 @@ use std::time::Duration;
 use bloodraven_failover::detection::Look;
 use bloodraven_failover::gtids::{executed_or_received, received};
 use bloodraven_failover::judge::Answers;
-use bloodraven_failover::lease::{OPEN_WITHIN, change};
-use bloodraven_failover::{durability, emergency, judge, reclone};
+
+use bloodraven_failover::{durability, emergency, fitness, judge, reclone};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, LeaseError, ServerObservation};
 use bloodraven_types::emergency::{CandidateNotPromoted, CandidatePromoted, CandidateStatus, PromoteCandidate};
+use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::words::EmergencyWaitReason;
-use bloodraven_types::{Fact, Group, HolderIdentity, LeaseDuration, LeaseState, SiteName, SiteRole};
+use bloodraven_types::{Fact, Group, HolderIdentity, LeaseState, SiteName, SiteRole};
 
 use crate::common::authority::{Authority, StepError};
+use crate::common::lease::{self, OpeningWindow};
 use crate::common::probe;
 use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
 use crate::common::stop_receiver::STOPPED;
@@ -122,6 +124,9 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         }
         // One that is open was opened by an earlier attempt; the lease was given to it before.
         self.may_be_writable = target.is_writable();
+        if !self.may_be_writable {
+            self.start_guard(session, group).await?;
+        }
         let others = receivers::stop(self.ctx, group, (self.given, self.cancel));
         if !self.may_be_writable && target.channels.is_empty() {
             others.await;
@@ -137,6 +142,26 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
             self.check_fit(&target)?;
         }
         self.gate_and_open(session, &target).await
+    }
+
+    /// A writable server without a running guard would keep accepting writes if its sidecar failed. The guard is an event, which starts as soon
+    /// as the server is writable and the event scheduler is on.
+    async fn start_guard(&self, session: &mut D::Session, group: &Group) -> Result<(), StepError> {
+        if !group.spec.write_lease.enabled {
+            return Ok(());
+        }
+        let guard = session.guard().await?;
+        if !guard.event_enabled {
+            return Err(changed("the guard's event is not ENABLED on the target".to_owned()));
+        }
+        if guard.scheduler_on {
+            return Ok(());
+        }
+        tracing::warn!(group = %group.key, site = %self.given.command.target, "starting the event scheduler, which the guard needs");
+        match session.start_event_scheduler().await {
+            Err(error @ DatabaseError::Refused { .. }) => Err(changed(format!("the guard cannot be started: {error}"))),
+            started => Ok(started?),
+        }
     }
 
     /// Whether the target is what the survey saw.
@@ -164,7 +189,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         };
         emergency::check_claimed(&group, &self.given.about)?;
         self.gate(&group, target).await?;
-        let granted = self.lease(&group, target).await?;
+        let window = self.lease(&group, target).await?;
         if target.serves_writes() {
             return Ok(self.promoted(target));
         }
@@ -172,10 +197,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         if self.cancel.is_set() {
             return Err(Refused::Cancelled.into());
         }
-        if self.ctx.clock.monotonic().saturating_sub(granted) >= OPEN_WITHIN {
-            let detail = "the lease was given too long ago to open the target on it";
-            return Err(StepError::NotYet(detail.to_owned()));
-        }
+        window.check(&self.ctx.clock).map_err(StepError::NotYet)?;
         self.may_be_writable = true;
         if let Err(error) = role::open_for_writes(session, &group.spec).await {
             if !error.may_have_happened() && !error.is_no_answer() {
@@ -246,13 +268,13 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         answers
     }
 
-    /// Gives the lease to the target over what the revocation made, and says when that was sent.
-    async fn lease(&mut self, group: &Group, target: &ServerObservation) -> Result<Duration, StepError> {
+    /// Gives the lease to the target over what the revocation made.
+    async fn lease(&mut self, group: &Group, target: &ServerObservation) -> Result<OpeningWindow, StepError> {
         if !group.spec.write_lease.enabled {
-            return Ok(self.ctx.clock.monotonic());
+            return Ok(OpeningWindow::UNLIMITED);
         }
         let holder = HolderIdentity::new(self.given.command.target.clone(), target.server_uuid);
-        let duration = LeaseDuration::from_duration(group.spec.sidecar.lease_timeout.get());
+
         let lease = match self.ctx.store.read_lease(&group.key).await {
             Ok(Some(lease)) => lease,
             Ok(None) => return Err(self.ungranted("the write lease is gone")),
@@ -269,13 +291,11 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
             );
             return Err(self.ungranted(&detail));
         }
-        let sent = self.ctx.clock.monotonic();
-        let content = change::granted(&lease, &holder, duration);
-        match self.ctx.store.write_lease(&group.key, Some(&lease), &content).await {
-            Ok(granted) => {
-                tracing::info!(group = %group.key, holder = %granted.holder, epoch = %granted.epoch, "the write lease is the target's");
+        match lease::grant(&self.ctx.store, &self.ctx.clock, group, Some(&lease), &holder).await {
+            Ok(window) => {
+                tracing::info!(group = %group.key, %holder, epoch = %lease.epoch.next(), "the write lease is the target's");
                 self.lease_refused_since = None;
-                Ok(sent)
+                Ok(window)
             }
             Err(error) => Err(self.no_lease(&error)),
         }
@@ -350,9 +370,8 @@ fn of_lost_primary(group: &Group, site: &SiteName, all: &GtidSet) -> Option<Gtid
     let run = group.status.emergency.as_deref()?;
     let is_seen = |candidate: &CandidateStatus| candidate.name == *site && candidate.server_uuid.is_some();
     let fetched = durability::wait_count(&group.spec).is_none() && run.candidates.iter().any(is_seen);
-    let lost = run
-        .source_server_uuid
-        .filter(|_| fetched && !emergency::has_parted(group, site))?;
+    let is_donor = !emergency::has_parted(group, site) && fitness::is_fit(group, site, SiteJob::Donor);
+    let lost = run.source_server_uuid.filter(|_| fetched && is_donor)?;
     Some(all.only_from(lost.as_uuid()))
 }
 

@@ -6,17 +6,23 @@
 //! The next pass of [`crate::topology_manager::converge`] starts them again, however the emergency ends; so one that has parted before, and is
 //! left as it is, stays out of this.
 
-use std::pin::pin;
+use std::time::Duration;
 
 use bloodraven_failover::emergency::has_parted;
+use bloodraven_failover::fitness::is_paused;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
 use bloodraven_types::emergency::PromoteCandidate;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, ServerUuid};
-use futures::future::{join_all, select};
+use futures::future::join_all;
 
 use crate::common::step_context::{CancelFlag, GivenCommand, StepContext};
 use crate::common::stop_receiver::{STOPPED, stop_one};
+
+use crate::common::time::timeout;
+
+/// How long a site that responds may take to stop its receiver.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Stops those that answer soon: no site takes writes meanwhile.
 pub(super) async fn stop<D: Database, S: GroupStore, C: Clock>(
@@ -32,10 +38,20 @@ pub(super) async fn stop<D: Database, S: GroupStore, C: Clock>(
     let lost = group.status.emergency.as_deref().and_then(|run| run.source_server_uuid);
     let others = group.spec.sites.iter().map(|site| &site.name);
     let others = others.filter(|name| **name != source.name && **name != given.command.target);
-    let others = others.filter(|name| !has_parted(group, name));
+    let others = others.filter(|name| !has_parted(group, name) && !is_paused(group, name));
     let stop = |session: D::Session| stop_receiver(session, (source, lost));
-    let stops = others.map(|site| stop_one(ctx, (&given.about, cancel), (site, STOPPED), stop));
-    select(pin!(join_all(stops)), pin!(ctx.clock.sleep(STOPPED))).await;
+    let stops = others.map(|site| {
+        // Stopping a receiver takes five round trips, which is worth waiting for only at a site that responded to the survey.
+        let mut candidates = group.status.emergency.iter().flat_map(|run| &run.candidates);
+        let responded = candidates.any(|candidate| candidate.name == *site && candidate.server_uuid.is_some());
+        let limit = if responded { STOP_TIMEOUT } else { STOPPED };
+        timeout(
+            &ctx.clock,
+            limit,
+            stop_one(ctx, (&given.about, cancel), (site, limit), stop),
+        )
+    });
+    join_all(stops).await;
 }
 
 /// One that replicates from elsewhere, or from elsewhere too, is left alone.

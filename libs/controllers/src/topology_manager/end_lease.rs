@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bloodraven_failover::detection::Look;
-use bloodraven_failover::healing;
 use bloodraven_failover::lease::{AckersStopped, Proof, Verdict, Waiter, change};
+use bloodraven_failover::{emergency, fitness, healing};
 use bloodraven_ports::{Bus, Clock, Database, DatabaseSession, GroupStore, LeaseError, Sidecars};
 use bloodraven_types::emergency::{EmergencyWaiting, EndLease, LeaseRevoked, PrimaryBack, StopProof, WriterStopped};
 use bloodraven_types::group::SiteSpec;
@@ -208,13 +208,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
         }
         let lease = self.ctx.store.read_lease(&group.key).await.map_err(unreachable_lease)?;
         let Some(lease) = lease else {
-            if first && let Some(site) = self.never_opened(group).await {
-                return Ok(Begun::Told(Fact::PrimaryBack(PrimaryBack { site })));
-            }
-            return Err(EmergencyWaiting {
-                reason: EmergencyWaitReason::LeaseUnreachable,
-                detail: "the group has no write lease: nothing bounds what the old primary does".to_owned(),
-            });
+            return self.begin_without_lease(group).await;
         };
         if first && let Some(site) = self.living(group, &lease).await {
             return Ok(Begun::Told(Fact::PrimaryBack(PrimaryBack { site })));
@@ -238,6 +232,56 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
         Ok(Begun::Waiter(Box::new(waiter)))
     }
 
+    /// The group has no Lease. Once an administrator has chosen a site, a revoked one is created and waited out as usual.
+    async fn begin_without_lease(&mut self, group: &Group) -> Result<Begun, EmergencyWaiting> {
+        let run = group.status.emergency.as_deref();
+        let source = self.given.command.source.as_ref();
+        let Some(chosen) = run.and_then(|run| emergency::chosen_site(group, run)) else {
+            return match self
+                .never_opened(group)
+                .await
+                .filter(|_| self.given.command.revoked.is_none())
+            {
+                Some(site) => Ok(Begun::Told(Fact::PrimaryBack(PrimaryBack { site }))),
+                None => Err(emergency::lease_missing(group, source)),
+            };
+        };
+        if let Some(site) = self.serving(group, None).await {
+            return Ok(Begun::Told(Fact::PrimaryBack(PrimaryBack { site })));
+        }
+        let site = source.cloned().unwrap_or(chosen);
+        let known = run
+            .and_then(|run| run.source_server_uuid)
+            .or_else(|| fitness::status_of(group, &site)?.server_uuid);
+        // A former primary that was never probed gets the nil UUID, which no server has.
+        let former = HolderIdentity::new(site, known.unwrap_or(ServerUuid::new(Default::default())));
+        // A sidecar makes no promise for an epoch older than the one it has consented to, so the new lease has to be newer.
+        let candidates = group
+            .spec
+            .sites
+            .iter()
+            .filter(|site| site.role == SiteRole::PrimaryCandidate);
+        let consents = candidates.map(|site| self.sidecars.consent(&group.key, site, LeaseEpoch::default()));
+        let epoch = futures::future::join_all(consents)
+            .await
+            .into_iter()
+            .flatten()
+            .map(|consent| consent.epoch)
+            .max();
+        let duration = LeaseDuration::from_duration(group.spec.sidecar.lease_timeout.get());
+        let content = change::first_revoked(&former, duration, epoch.unwrap_or_default());
+        let revoked = self
+            .ctx
+            .store
+            .write_lease(&group.key, None, &content)
+            .await
+            .map_err(unreachable_lease)?;
+        tracing::warn!(group = %group.key, run = %self.given.about.run_id, holder = %former, epoch = %revoked.epoch, state = %revoked.state, "the write lease is revoked");
+        let waiter = Waiter::revoked(revoked, self.now());
+        self.waits.put(self.given, waiter.clone());
+        Ok(Begun::Waiter(Box::new(waiter)))
+    }
+
     /// Whether the site is the primary before the one that is lost now. That one was promoted once the site had provably stopped.
     fn is_former(&self, group: &Group, site: &SiteName) -> bool {
         let run = group.status.emergency.as_deref();
@@ -253,6 +297,10 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
     /// A primary that is not lost: it takes writes, or holds the lease although the loss was told because its sidecar had given that back.
     async fn living(&self, group: &Group, lease: &WriteLease) -> Option<SiteName> {
         let run = group.status.emergency.as_deref();
+        if run.is_some_and(|run| run.commits_blocked) {
+            // It is expected to look writable. `begin` has checked that its commits still hang.
+            return None;
+        }
         let given_back = run.is_some_and(|run| run.cause == EmergencyCause::PrimaryGone);
         if given_back && lease.state == LeaseState::Held {
             return Some(lease.holder.site.clone());

@@ -6,10 +6,11 @@ use std::time::Duration;
 use bloodraven_failover::claim;
 use bloodraven_failover::judge::{self, Grant};
 use bloodraven_failover::lag::LagWatch;
-use bloodraven_failover::{deadlines, preflight as judgement, waits};
+use bloodraven_failover::{deadlines, fitness, preflight as judgement, waits};
 use bloodraven_ports::{Actor, Bus, Clock, Database, GroupStore, PresenceReply, Sidecars};
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::fact::{Fact, Granted, Waiting};
+use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, Timestamp, WaitReason};
 
 use crate::common::lease;
@@ -57,10 +58,10 @@ pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sideca
             Ok(granted) => {
                 let now = ctx.store.get(&given.about.group).await.map_err(Refused::Gone)?;
                 // The record may have moved on by what this look has found before: what it finds now still holds.
-                if now.spec == group.spec {
+                if is_assessed_alike(&now, &group) {
                     return Ok(Fact::Granted(granted));
                 }
-                // A site that was added while the run waited has not been looked at.
+                // A site that was added, paused or found unfit in the meantime has not been considered.
                 claim::check_live(&now, &given.about, Some(given.command.deadline), ctx.clock.now())?;
                 group = now;
                 continue;
@@ -90,14 +91,20 @@ pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sideca
             return Err(Refused::Cancelled);
         }
         ctx.clock.sleep(PAUSE).await;
-        // What is in the way may be a site that an administrator has since given another address or role, or taken out.
+        // What is in the way may be a site that an administrator has since given another address or role, paused, or taken out.
         if let Ok(now) = ctx.store.get(&given.about.group).await
-            && now.spec != group.spec
+            && !is_assessed_alike(&now, &group)
         {
             claim::check_live(&now, &given.about, Some(given.command.deadline), ctx.clock.now())?;
             group = now;
         }
     }
+}
+
+/// Whether two versions of the group have the same spec and the same recorded problems.
+fn is_assessed_alike(one: &Group, other: &Group) -> bool {
+    let is_alike = |site: &SiteSpec| fitness::recorded(one, &site.name) == fitness::recorded(other, &site.name);
+    one.spec == other.spec && one.spec.sites.iter().all(is_alike)
 }
 
 /// One look: whether everything is ready, and then, since that is what the outage lasts for, how the target follows.

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_failover::detection::{Look, PrimarySight, SiteDetector};
+use bloodraven_failover::fitness::{self, Tracker, code};
 use bloodraven_failover::{claim, history, reclone, recovery, topology};
 use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars, SitesUpdate};
+use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::words::{ConvergenceReason, RecoveryState};
 use bloodraven_types::{EmergencyFailover, Group, Phase, SiteName, SiteState, Timestamp};
@@ -85,10 +87,18 @@ pub fn tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P: Prese
             report: Reporter::clone(report),
             cancel: cancel.clone(),
         };
-        let (answered, answers) = watch::channel(false);
+        // One channel per task: a channel wakes several receivers in random order, and the simulation has to be reproducible.
+        let ((answered, answers), (inspected, to_inspect)) = (watch::channel(false), watch::channel(false));
+        tasks.push((
+            format!("inspector {key} {}", site.name),
+            on().inspect(to_inspect).boxed(),
+        ));
         let follows = on().follow(answers, generation.clone()).boxed();
         tasks.push((format!("follower {key} {}", site.name), follows));
-        tasks.push((format!("prober {key} {}", site.name), on().look(answered).boxed()));
+        tasks.push((
+            format!("prober {key} {}", site.name),
+            on().look([answered, inspected]).boxed(),
+        ));
     }
     let maintenance = Maintenance {
         ctx: ctx.clone(),
@@ -142,13 +152,14 @@ struct Topology<D: Database, S: GroupStore, C: Clock, B> {
     converged: BTreeMap<SiteName, Converged>,
     /// What keeps sites from doing their part of `spec.durability`.
     semi_sync: BTreeMap<SiteName, String>,
-    /// What keeps the guard of a site that takes writes from its work.
-    unguarded: BTreeMap<SiteName, String>,
+    fitness: Tracker,
+    /// The topology generation at which each site's last successful probe began.
+    generations: BTreeMap<SiteName, u64>,
     /// What keeps sidecars from doing their part.
     sidecars: BTreeMap<SiteName, Option<String>>,
     /// When the certificates of the sites' sidecars end.
     certificates: BTreeMap<SiteName, Timestamp>,
-    /// When a site was last seen to take writes; at first, when looking began.
+    /// When a site was last seen able to commit; at first, when looking began.
     written_at: Duration,
     /// What is known of the sites, for the task that writes it.
     updates: watch::Sender<Option<SitesUpdate>>,
@@ -171,7 +182,12 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             .spec
             .sites
             .iter()
-            .map(|site| (site.name.clone(), SiteDetector::new(site)))
+            .map(|site| {
+                (
+                    site.name.clone(),
+                    SiteDetector::resuming(site, fitness::status_of(first, &site.name)),
+                )
+            })
             .collect();
         Self {
             written_at: ctx.clock.monotonic(),
@@ -184,7 +200,8 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             detectors,
             converged: BTreeMap::new(),
             semi_sync: BTreeMap::new(),
-            unguarded: BTreeMap::new(),
+            fitness: Tracker::new(first),
+            generations: BTreeMap::new(),
             sidecars: sidecars::problems(first),
             certificates: BTreeMap::new(),
             updates,
@@ -219,7 +236,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             }
             self.take_in(piece);
             let group = self.group.borrow().clone();
-            let sight = self.losses.look(&group, &self.detectors).await;
+            let sight = self.losses.look(&group, &self.detectors, &self.fitness).await;
             self.primary_sight.send_if_modified(|known| {
                 let other = *known != sight;
                 *known = sight;
@@ -239,7 +256,12 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
 
     fn take_in(&mut self, news: SiteUpdate) {
         match news.what {
-            SiteChange::Look(look) => self.looked(&news.site, &look),
+            SiteChange::Look(look, generation) => self.looked(&news.site, &look, generation),
+            SiteChange::Inspected(inspection) => {
+                let (group, clock) = (self.group.borrow().clone(), &self.ctx.clock);
+                self.fitness
+                    .inspected(&group, &news.site, *inspection, clock.now(), clock.monotonic());
+            }
             // What a follower has alone by a site that is the primary no more says nothing. What is known of it stays until the next one has
             // judged.
             SiteChange::Converged(primary, converged) => {
@@ -260,12 +282,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             SiteChange::SemiSync(None) => {
                 self.semi_sync.remove(&news.site);
             }
-            SiteChange::Guard(Some(problem)) => {
-                self.unguarded.insert(news.site, problem);
-            }
-            SiteChange::Guard(None) => {
-                self.unguarded.remove(&news.site);
-            }
+
             SiteChange::Sidecar(problem) => {
                 self.sidecars.insert(news.site, problem);
             }
@@ -275,7 +292,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         }
     }
 
-    fn looked(&mut self, name: &SiteName, look: &Look) {
+    fn looked(&mut self, name: &SiteName, look: &Look, generation: u64) {
         let group = self.group.borrow().clone();
         let Some(site) = group.site(name) else { return };
         let Some(detector) = self.detectors.get_mut(name) else {
@@ -298,17 +315,24 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             let (site, from, to) = (name, before, after);
             (self.report)(&group.key, Report::Transition { site, from, to });
         }
-        (self.report)(&group.key, Report::Site(site.role, detector.status()));
+        let mut status = detector.status().clone();
         match look {
-            // The primary follows none.
-            Look::Answered(answer) if answer.serves_writes() => drop(self.converged.remove(name)),
-            Look::Answered(_) => {}
+            Look::Answered(answer) => {
+                self.fitness.observed(&group, name, answer, now, monotonic);
+                self.generations.insert(name.clone(), generation);
+                // The primary follows none.
+                if answer.serves_writes() {
+                    self.converged.remove(name);
+                }
+            }
             Look::Saturated(_) | Look::Silent(_) => {
+                self.fitness.missed(name, monotonic);
                 self.converged.remove(name);
                 self.semi_sync.remove(name);
-                self.unguarded.remove(name);
             }
         }
+        self.fitness.describe(&group, site, &mut status);
+        (self.report)(&group.key, Report::Site(site.role, &status));
     }
 
     /// Tells what an alert has to last for as long as it does: the status writer, which keeps the records, counts their ends alone, and may be
@@ -338,7 +362,10 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             .count();
         (self.report)(&group.key, Report::Writable(writable));
         let now = self.ctx.clock.monotonic();
-        if writable > 0 {
+        let can_commit = |site: &SiteStatus| {
+            site.state == SiteState::Writable && !fitness::has(&site.problems, code::COMMITS_BLOCKED)
+        };
+        if update.sites.iter().any(can_commit) {
             self.written_at = now;
         }
         let without = now.saturating_sub(self.written_at);
@@ -366,8 +393,17 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                 let mut status = detector.status().clone();
                 self.add_convergence(group, &mut status, &site.name);
                 status.semi_sync_problem = self.semi_sync.get(&site.name).cloned();
+                status.topology_generation = self.generations.get(&site.name).copied();
+                self.fitness.describe(group, site, &mut status);
                 if status.state == SiteState::Writable && status.message.is_none() {
-                    status.message = self.unguarded.get(&site.name).cloned();
+                    let about_guard = |problem: &&SiteProblem| {
+                        [code::GUARD_NOT_RUNNING, code::EVENT_SCHEDULER_OFF].contains(&problem.code.as_str())
+                    };
+                    status.message = status
+                        .problems
+                        .iter()
+                        .find(about_guard)
+                        .map(|problem| problem.message.clone());
                 }
                 status.sidecar_problem = self.sidecars.get(&site.name).cloned().flatten();
                 status.sidecar_certificate_end = self.certificates.get(&site.name).copied();

@@ -1,24 +1,33 @@
 //! What reads of the write lease show of a primary that does not answer.
 
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bloodraven_failover::detection::LastPrimary;
-use bloodraven_ports::{Clock, Database, GroupStore};
+use bloodraven_ports::{Clock, Database, GroupStore, LeaseError};
 use bloodraven_types::emergency::LeaseSight;
-use bloodraven_types::{Group, LeaseState, MonotonicTime, ResourceVersion};
+use bloodraven_types::{Group, LeaseState, MonotonicTime, ResourceVersion, WriteLease};
+use futures::FutureExt;
+use futures::future::BoxFuture;
 
 use crate::common::step_context::StepContext;
 use crate::common::time::timeout;
 
-/// How long a look at the lease may take; the loss is told without it.
+/// How long a probe waits for a read of the lease. A slower read continues in the background, and a later probe uses its answer.
 const LEASE_LOOK: Duration = Duration::from_millis(500);
 /// After a look at the lease that had no answer none is taken for so long: an API server that hangs must not slow the looks at
 /// the sites down (report B39).
 const LEASE_PAUSE: Duration = Duration::from_secs(2);
 
+type Read = BoxFuture<'static, Result<Option<WriteLease>, LeaseError>>;
+
 /// What is remembered of one group's lease.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct LeaseWatch {
+    /// The read that has not been answered yet. The mutex only makes the watch `Sync`.
+    pending: Option<Mutex<Read>>,
+    /// What the last read showed.
+    sight: Option<LeaseSight>,
     seen: Option<SeenLease>,
     /// When the lease could not be read last.
     silent_at: Option<Duration>,
@@ -50,6 +59,8 @@ impl SeenLease {
 impl LeaseWatch {
     /// The primary answers: what was seen of the lease counts no more.
     pub(super) fn forget(&mut self) {
+        self.pending = None;
+        self.sight = None;
         self.seen = None;
     }
 
@@ -75,15 +86,34 @@ impl LeaseWatch {
         if self.silent_at.is_some_and(|at| began.saturating_sub(at) < LEASE_PAUSE) {
             return LeaseSight::Unknown;
         }
-        let read = timeout(&ctx.clock, LEASE_LOOK, ctx.store.read_lease(&group.key)).await;
-        let lease = match read {
-            Some(Ok(Some(lease))) => lease,
-            Some(Ok(None)) => return LeaseSight::None,
-            Some(Err(_)) | None => {
+        let (store, key) = (ctx.store.clone(), group.key.clone());
+        let (mut read, patience) = match self.pending.take() {
+            Some(read) => (
+                read.into_inner().unwrap_or_else(PoisonError::into_inner),
+                Duration::ZERO,
+            ),
+            None => (async move { store.read_lease(&key).await }.boxed(), LEASE_LOOK),
+        };
+        let answer = match (&mut read).now_or_never() {
+            None if !patience.is_zero() => timeout(&ctx.clock, patience, &mut read).await,
+            answer => answer,
+        };
+        let sight = match answer {
+            Some(Ok(Some(lease))) => self.judge(lease, last, ctx.clock.monotonic()),
+            Some(Ok(None)) => LeaseSight::None,
+            Some(Err(_)) => {
                 self.silent_at = Some(ctx.clock.monotonic());
-                return LeaseSight::Unknown;
+                LeaseSight::Unknown
+            }
+            None => {
+                self.pending = Some(Mutex::new(read));
+                self.sight.unwrap_or(LeaseSight::Unknown)
             }
         };
+        *self.sight.insert(sight)
+    }
+
+    fn judge(&mut self, lease: WriteLease, last: &mut LastPrimary, now: Duration) -> LeaseSight {
         if last.site.is_none() {
             // A group whose record names no primary: the site that held the lease last was it.
             *last = LastPrimary {
@@ -94,7 +124,6 @@ impl LeaseWatch {
         if lease.state == LeaseState::Released {
             return LeaseSight::Released;
         }
-        let now = ctx.clock.monotonic();
         // No sidecar could renew while the API server was silent, and a holder whose peers promised has gone on: that time does not count.
         let was_silent = self.silent_at.take().is_some();
         if let Some(seen) = &mut self.seen {

@@ -8,8 +8,9 @@ use super::latest_probes::LatestProbes;
 use super::lease_sight::LeaseWatch;
 use bloodraven_failover::claim::{self, Claim};
 use bloodraven_failover::detection::{LastPrimary, PrimarySight, SiteDetector, primary};
+use bloodraven_failover::fitness::Tracker;
 use bloodraven_failover::without_writer::{self, WithoutWriter};
-use bloodraven_failover::{emergency, history};
+use bloodraven_failover::{blocked_primary, emergency, history};
 use bloodraven_ports::{Bus, Clock, Database, GroupStore};
 use bloodraven_types::GroupKey;
 use bloodraven_types::emergency::{LeaseSight, PrimaryBack, PrimaryLost};
@@ -111,7 +112,12 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
     }
 
     /// After a look: judges, and tells a loss, or that there is none any more. Says what was seen.
-    pub async fn look(&mut self, group: &Group, detectors: &BTreeMap<SiteName, SiteDetector>) -> PrimarySight {
+    pub async fn look(
+        &mut self,
+        group: &Group,
+        detectors: &BTreeMap<SiteName, SiteDetector>,
+        fitness: &Tracker,
+    ) -> PrimarySight {
         let now = self.ctx.clock.monotonic();
         if self.failover.0 != group.status.last_failover {
             self.failover = (group.status.last_failover.clone(), Some(now));
@@ -119,9 +125,12 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
         }
         let healthy = primary(&group.spec, detectors, &self.last, LeaseSight::Unknown, now);
         let (sight, lease) = match healthy {
-            PrimarySight::Present(_) => {
+            PrimarySight::Present(ref site) => {
                 self.lease.forget();
-                (healthy, LeaseSight::Unknown)
+                let stall = fitness.stalled_primary().filter(|(stalled, _)| *stalled == site);
+                let blocked = stall
+                    .and_then(|(_, stall)| blocked_primary::loss(group, detectors, site, stall, self.ctx.clock.now()));
+                (blocked.map_or(healthy, PrimarySight::Lost), LeaseSight::Unknown)
             }
             // The lease is read then: the sidecar of a site that does not answer may have given it back.
             PrimarySight::Undecided

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_failover::claim::{self, Claim};
-use bloodraven_failover::{durability, recovery};
+use bloodraven_failover::{durability, fitness, recovery};
 use bloodraven_ports::{Clock, Database, GroupStore, SitesUpdate, StoreError};
-use bloodraven_types::Group;
+use bloodraven_types::{EventReason, Group};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -90,6 +90,18 @@ impl<D: Database, S: GroupStore, C: Clock> Observations<D, S, C> {
                 self.ctx.store.emit(group, reason, &message).await;
             }
             let Some(primary) = &update.active_site else { continue };
+            let blocked =
+                fitness::find(&site.problems, fitness::code::COMMITS_BLOCKED).filter(|_| site.name == primary.as_str());
+            if let Some(problem) =
+                blocked.filter(|problem| before.is_none_or(|before| !fitness::has(&before.problems, &problem.code)))
+            {
+                let message = format!("primary \"{primary}\" cannot commit: {}", problem.message);
+                tracing::warn!(group = %group.key, site = site.name, detail = message, "ALERT: the primary cannot commit");
+                self.ctx
+                    .store
+                    .emit(group, EventReason::NoPrimaryDetected, &message)
+                    .await;
+            }
             if let Some((reason, message)) = recovery::told(before, site, primary) {
                 tracing::warn!(group = %group.key, site = site.name, event = %reason, detail = message, "the return of a site");
                 self.ctx.store.emit(group, reason, &message).await;

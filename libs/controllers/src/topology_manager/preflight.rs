@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use bloodraven_failover::fitness;
 use bloodraven_failover::gtids::received;
 use bloodraven_failover::judge::Answers;
 use bloodraven_failover::lag::Behind;
@@ -15,11 +16,14 @@ use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::words::Check;
 use bloodraven_types::{Group, RunId, SiteName};
 
-use crate::common::lease;
 use crate::common::step_context::StepContext;
+use crate::common::{inspection, lease};
 
 /// How long a target that is not quite there is waited for at one look: a healthy one is there within milliseconds.
 const CATCH_UP: Duration = Duration::from_millis(250);
+
+/// How long a site may take to report its settings, in several statements. Writes continue meanwhile.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One look at how the target follows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -157,7 +161,14 @@ pub async fn servers<D: Database, S: GroupStore, C: Clock>(
     answers: &Answers,
     asking: PreflightRequest,
 ) -> Result<Vec<Finding>, String> {
-    let (on_source, on_target, login, unguarded) = futures::join!(
+    let responding = group
+        .spec
+        .sites
+        .iter()
+        .filter(|site| answers.get(&site.name).is_some_and(Result::is_ok));
+    let (settings, slow_api, on_source, on_target, login, unguarded) = futures::join!(
+        inspection::settings_of(ctx, group, responding, SETTINGS_TIMEOUT),
+        lease::slow_api_server(&ctx.store, &ctx.clock, group),
         examine(ctx, group, source),
         examine(ctx, group, target),
         replication_login(ctx, group, target),
@@ -182,6 +193,9 @@ pub async fn servers<D: Database, S: GroupStore, C: Clock>(
         },
     );
     findings.extend(unguarded);
+    findings.extend(slow_api.map(|detail| Finding::blocks(Check::Claim, detail)));
+    findings.extend(fitness::planned::findings(group, source, target, &settings));
+    findings.extend(fitness::planned::errant_target(group, source, target, answers));
     let configured = ctx.sessions.configured_tls();
     findings.extend(preflight::replication_tls((source, target), tls.as_ref(), &configured));
     preflight::sort(&mut findings);

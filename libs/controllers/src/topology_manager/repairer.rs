@@ -15,12 +15,9 @@ use tokio_util::sync::CancellationToken;
 use super::report::{Report, Reporter};
 use super::steps::Generation;
 use crate::common::step_context::StepContext;
-use crate::common::time::timeout;
 
 /// What could not be done is tried again this often.
 const AGAIN: Duration = Duration::from_secs(1);
-/// How long a look at the lease may take.
-const LEASE_LOOK: Duration = Duration::from_millis(500);
 
 /// Repairs one group.
 pub(crate) struct Repairer<D: Database, S: GroupStore, C: Clock, K> {
@@ -199,8 +196,7 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
         if !group.spec.write_lease.enabled {
             return None;
         }
-        let read = self.ctx.store.read_lease(&group.key);
-        timeout(&self.ctx.clock, LEASE_LOOK, read).await?.ok().flatten()
+        self.ctx.store.read_lease(&group.key).await.ok().flatten()
     }
 }
 

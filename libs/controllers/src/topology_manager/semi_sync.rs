@@ -10,14 +10,17 @@
 //! sites to acknowledge.
 
 use bloodraven_failover::claim::{self, Claim};
-use bloodraven_failover::durability;
+use bloodraven_failover::durability::{self, Duty};
+use bloodraven_failover::fitness;
 use bloodraven_failover::gtids::executed_or_received;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, SemiSync, SemiSyncReplica, ServerAddress,
     StoreError,
 };
+use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::{SemiSyncInForce, SemiSyncStatus, SiteSpec};
+use bloodraven_types::inspection::CommitWait;
 use bloodraven_types::{Group, GroupKey, ServerUuid, SiteName, SiteState};
 
 use crate::common::probe;
@@ -81,7 +84,6 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         session: &mut D::Session,
         found: SemiSync,
     ) -> Result<Option<String>, SemiSyncError> {
-        let is_listed = durability::is_listed(group, &self.site.name);
         // Without a trace of ours nothing is touched: the group may have semi-sync of its own.
         let ours = durability::wait_count(&group.spec).is_some() || group.status.semi_sync.is_some();
         if ours && found.source.is_some_and(|source| source.enabled) {
@@ -96,32 +98,64 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
             session.set_semi_sync_source(false).await?;
             session.release_authority().await?;
         }
-        match (durability::is_acker(&group.spec, self.site), found.replica) {
-            (true, None) => Ok(Some(missing("semisync_replica"))),
-            (true, Some(replica)) => self.acknowledge(session, replica, is_listed).await,
-            (false, Some(SemiSyncReplica { enabled: true, .. })) if is_listed => {
-                self.act(session).await?;
-                session.set_semi_sync_replica(false).await?;
-                restart(session).await?;
-                session.release_authority().await?;
-                Ok(None)
+        match (durability::duty(group, self.primary, self.site), found.replica) {
+            (Duty::Acknowledge, None) => Ok(Some(missing("semisync_replica"))),
+            (Duty::Acknowledge, Some(replica)) => self.acknowledge(group, session, replica).await,
+            (duty @ (Duty::StandBy | Duty::Never), replica) => {
+                self.retire(group, session, duty, replica).await.map(|()| None)
             }
-            (false, _) if is_listed => {
-                self.list(false).await?;
-                Ok(None)
-            }
-            (false, _) => Ok(None),
         }
+    }
+
+    /// Stops a follower's acknowledgements, and later takes it off the record.
+    async fn retire(
+        &self,
+        group: &Group,
+        session: &mut D::Session,
+        duty: Duty,
+        replica: Option<SemiSyncReplica>,
+    ) -> Result<(), SemiSyncError> {
+        let name = &self.site.name;
+        let is_listed = durability::is_listed(group, name);
+        if !is_listed && !durability::is_acker(&group.spec, self.site) {
+            return Ok(());
+        }
+        if let Some(replica) = replica.filter(|replica| replica.enabled) {
+            if duty == Duty::StandBy && !self.is_covered(group, name, u64::from(replica.active)).await? {
+                return if is_listed { Ok(()) } else { self.list(true).await };
+            }
+            self.act(session).await?;
+            session.set_semi_sync_replica(false).await?;
+            // An administrator may have stopped the receiver.
+            if session
+                .observe()
+                .await?
+                .channels
+                .iter()
+                .any(|channel| channel.io_running)
+            {
+                restart(session).await?;
+            }
+            session.release_authority().await?;
+        } else if durability::wait_count(&group.spec).is_none() {
+            self.list(false).await?;
+        } else if durability::possible_ackers(group, self.primary).contains(name)
+            && self.is_covered(group, name, 0).await?
+        {
+            self.record(|status| *status = durability::excluded(group, status, name))
+                .await?;
+        }
+        Ok(())
     }
 
     /// Lets a follower acknowledge.
     async fn acknowledge(
         &self,
+        group: &Group,
         session: &mut D::Session,
         replica: SemiSyncReplica,
-        is_listed: bool,
     ) -> Result<Option<String>, SemiSyncError> {
-        if !is_listed {
+        if !durability::is_listed(group, &self.site.name) {
             self.list(true).await?;
         }
         if replica.enabled && replica.active {
@@ -130,7 +164,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         // A receiver that is not connected asks its source once it is; there is nothing to start anew.
         let observed = session.observe().await?;
         let is_connected = observed.channels.iter().any(|channel| channel.io_running);
-        if replica.enabled && !is_connected {
+        if !is_connected && (replica.enabled || !fitness::is_fit(group, &self.site.name, SiteJob::Replica)) {
             return Ok(Some(
                 "it is not connected to the primary, so it acknowledges nothing".to_owned(),
             ));
@@ -176,17 +210,20 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
             // It is the first to follow the site that replaces it, and may acknowledge from then on.
             self.list(true).await?;
         }
-        let (mut present, mut gone) = self.ackers(group);
-        if source.clients > (present.len() + gone.len()) as u64 {
+        let mut known = durability::possible_ackers(group, self.primary).len();
+        if source.clients > known as u64 {
             // Another site may have been listed a moment ago.
-            (present, gone) = self.ackers(&self.read().await?);
+            known = durability::possible_ackers(&self.read().await?, self.primary).len();
         }
-        if !gone.is_empty() && self.others_have_all(group, session, &present, source.clients).await? {
-            // A site that neither answers us nor is connected to the primary acknowledges nothing.
-            self.record(|status| status.ackers.retain(|site| !gone.contains(site)))
-                .await?;
+        for site in self.given_up(group).iter().filter(|_| source.clients < known as u64) {
+            if self.is_covered(group, site, 0).await? {
+                self.record(|status| *status = durability::excluded(group, status, site))
+                    .await?;
+            }
         }
-        let known = present.len() + gone.len();
+        if source.waiting > 0 && source.clients >= source.wait_for {
+            self.release_received_commits(group, session).await?;
+        }
         let unknown = source.clients > known as u64;
         let waits = source.enabled && source.lossless && source.wait_for == u64::from(wait_count);
         if waits && !unknown {
@@ -214,45 +251,94 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         Ok(None)
     }
 
-    /// Whether the primary's acknowledgements come from these sites alone, and each has received all that was ever acknowledged. Until then
-    /// a silent site may be the only one that has some of it: without it on the list no emergency would ask for that once the primary is
-    /// lost.
-    async fn others_have_all(
-        &self,
-        group: &Group,
-        session: &mut D::Session,
-        others: &[SiteName],
-        clients: u64,
-    ) -> Result<bool, SemiSyncError> {
-        if others.is_empty() || clients > others.len() as u64 {
+    /// Whether enough other sites acknowledge, and have received everything that was ever acknowledged. Until then `site` may hold the only
+    /// copy of a commit. `own_connections` is how many of the primary's acknowledging replicas are `site` itself.
+    async fn is_covered(&self, group: &Group, site: &SiteName, own_connections: u64) -> Result<bool, SemiSyncError> {
+        let (Some(primary), Some(wait_count)) = (group.site(self.primary), durability::wait_count(&group.spec)) else {
             return Ok(false);
-        }
+        };
+        let mut session = self
+            .ctx
+            .sessions
+            .checked(&ServerAddress::administrative(primary))
+            .await?;
+        let clients = session.semi_sync().await?.source.map_or(0, |source| source.clients);
         let (server, executed) = session.executed().await?;
+        self.ctx.sessions.put(session);
         let Ok(executed) = executed.parse::<GtidSet>() else {
             return Ok(false);
         };
-        let looks = others.iter().filter_map(|name| group.site(name)).map(|site| async {
-            let answer = probe::one(self.ctx, site).await.ok()?;
-            let receives = |channel: &Channel| channel.io_running && channel.source_uuid == Some(server);
-            (answer.channels.iter().any(receives) && executed_or_received(&answer)?.contains(&executed)).then_some(())
-        });
-        let complete = futures::future::join_all(looks).await.into_iter().flatten().count();
-        Ok(complete == others.len())
+        let is_other = |other: &SiteName| other != site && fitness::is_fit(group, other, SiteJob::Acknowledger);
+        let received = self.received(group, server, is_other).await;
+        let complete = received.iter().filter(|set| set.contains(&executed)).count();
+        Ok(clients >= u64::from(wait_count) + own_connections && complete >= wait_count as usize)
     }
 
-    /// Which of the listed sites answer, and which do not or are no sites any more.
-    fn ackers(&self, group: &Group) -> (Vec<SiteName>, Vec<SiteName>) {
-        let status = group.status.semi_sync.as_ref();
-        let listed = status.into_iter().flat_map(|status| &status.ackers);
-        let is_gone = |site: &SiteName| {
-            let mut sites = group.status.sites.iter();
-            group.site(site).is_none()
-                || sites.any(|known| known.name == site.as_str() && known.state == SiteState::Unreachable)
+    /// What each of the selected acknowledgers has received, if it is connected to the primary.
+    async fn received(
+        &self,
+        group: &Group,
+        primary: ServerUuid,
+        is_selected: impl Fn(&SiteName) -> bool,
+    ) -> Vec<GtidSet> {
+        let is_acker = |site: &&SiteSpec| {
+            site.name != *self.primary && durability::is_listed(group, &site.name) && is_selected(&site.name)
         };
-        listed
-            .filter(|site| *site != self.primary)
-            .cloned()
-            .partition(|site| !is_gone(site))
+        let responds = |site: &&SiteSpec| {
+            fitness::status_of(group, &site.name).is_none_or(|status| status.state != SiteState::Unreachable)
+        };
+        let sites: Vec<&SiteSpec> = group.spec.sites.iter().filter(is_acker).filter(responds).collect();
+        let probes = sites.into_iter().map(|site| async move {
+            let answer = probe::one(self.ctx, site).await.ok()?;
+            let receives = |channel: &Channel| channel.io_running && channel.source_uuid == Some(primary);
+            executed_or_received(&answer).filter(|_| answer.channels.iter().any(receives))
+        });
+        futures::future::join_all(probes).await.into_iter().flatten().collect()
+    }
+
+    /// A replica does not acknowledge a transaction that it received before it began to acknowledge, or whose acknowledgement was lost with a
+    /// connection. The commit then waits until a later one is acknowledged, so an empty one is committed.
+    async fn release_received_commits(&self, group: &Group, session: &mut D::Session) -> Result<(), SemiSyncError> {
+        let activity = session.commit_activity().await?;
+        if activity
+            .waiting
+            .as_ref()
+            .is_none_or(|commit| commit.cause != CommitWait::Acknowledgement)
+        {
+            return Ok(());
+        }
+        let (server, _) = session.executed().await?;
+        let received = self.received(group, server, |_| true).await;
+        let Some(next) = durability::releasing_gtid(&group.spec, server, &activity, &received) else {
+            return Ok(());
+        };
+        // If acknowledgements do not arrive at all, each attempt leaves one more waiting session.
+        if self
+            .ctx
+            .restarts
+            .begin(self.key, self.primary, self.ctx.clock.monotonic())
+        {
+            self.read().await?;
+            tracing::info!(group = %self.key, site = %self.primary, gtid = %next, "committing an empty transaction to release commits that the replicas have already received");
+            session.commit_empty(&next).await?;
+        }
+        Ok(())
+    }
+
+    /// The unreachable sites that an administrator has taken out of service: by removing them, by a pause, or by their role. Any other one stays
+    /// on record, since it acknowledges again as soon as it returns, whether or not a topology manager is there to see it.
+    fn given_up(&self, group: &Group) -> Vec<SiteName> {
+        let is_given_up = |name: &SiteName| {
+            let is_unreachable =
+                fitness::status_of(group, name).is_some_and(|status| status.state == SiteState::Unreachable);
+            group
+                .site(name)
+                .is_none_or(|site| is_unreachable && durability::duty(group, self.primary, site) == Duty::Never)
+        };
+        durability::possible_ackers(group, self.primary)
+            .into_iter()
+            .filter(is_given_up)
+            .collect()
     }
 
     async fn in_force(
@@ -273,7 +359,11 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
 
     /// Back to commits that wait for no site, as the spec asks for now: only what was set up before is undone.
     async fn stand_down(&self, group: &Group, session: &mut D::Session, found: SemiSync) -> Result<(), SemiSyncError> {
-        self.record(|status| status.in_force = None).await?;
+        self.record(|status| {
+            status.in_force = None;
+            status.excluded.clear();
+        })
+        .await?;
         if found.source.is_some_and(|source| source.enabled && source.lossless) {
             self.act(session).await?;
             session.set_semi_sync_source(false).await?;

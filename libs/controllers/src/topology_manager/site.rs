@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use super::converge::{self, Converged};
 use super::semi_sync::{self, SemiSyncError};
-use crate::common::lease;
-use crate::common::probe;
+use crate::common::{inspection, probe};
 use bloodraven_failover::claim::{self, Claim};
 use bloodraven_failover::detection::Look;
+use bloodraven_failover::fitness::Inspection;
 use bloodraven_failover::{durability, reclone};
 use bloodraven_ports::{Clock, Database, GroupStore};
 use bloodraven_types::group::{FailoverRecord, SiteSpec};
@@ -26,9 +26,6 @@ use crate::common::step_context::StepContext;
 const SHORTEST: Duration = Duration::from_millis(500);
 const LONGEST: Duration = Duration::from_secs(2);
 
-/// After how many looks in a row without a guard the primary is told of: a sidecar that is started again is back sooner.
-const UNGUARDED: u32 = 5;
-
 /// What is told of a site.
 pub(crate) struct SiteUpdate {
     pub(crate) site: SiteName,
@@ -37,21 +34,22 @@ pub(crate) struct SiteUpdate {
 
 /// What it is.
 pub(crate) enum SiteChange {
-    /// A look at it.
-    Look(Look),
+    /// A probe, and the topology generation at which it began.
+    Look(Look, u64),
+    /// Its commits and settings.
+    Inspected(Box<Inspection>),
     /// What became of its replication from that primary.
     Converged(SiteName, Converged),
     /// What keeps it from doing its part of `spec.durability`; nothing when it does.
     SemiSync(Option<String>),
-    /// What keeps the primary's guard from its work; nothing when it watches.
-    Guard(Option<String>),
+
     /// What keeps its sidecar from doing its part; nothing when it does.
     Sidecar(Option<String>),
     /// When the first of its sidecar's certificates ends.
     Certificate(Timestamp),
 }
 
-/// What both tasks of a site work with.
+/// What the tasks of a site work with.
 #[derive(Clone)]
 pub(crate) struct Site<D: Database, S: GroupStore, C: Clock> {
     pub(crate) ctx: StepContext<D, S, C>,
@@ -64,7 +62,7 @@ pub(crate) struct Site<D: Database, S: GroupStore, C: Clock> {
 
 impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
     /// Looks at the site until cancelled, and says in `answered` which of its looks had an answer.
-    pub(crate) async fn look(mut self, answered: watch::Sender<bool>) {
+    pub(crate) async fn look(mut self, answered: [watch::Sender<bool>; 2]) {
         let interval = self
             .group
             .borrow()
@@ -101,17 +99,42 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
             let site = &self.site.name;
             (self.report)(&known.key, Report::Polled { site, took });
             let has_answered = matches!(look, Look::Answered(_));
-            if !self.tell(SiteChange::Look(look)).await {
+            if !self
+                .tell(SiteChange::Look(look, known.status.topology_generation))
+                .await
+            {
                 break;
             }
-            answered.send_replace(has_answered);
+            for task in &answered {
+                task.send_replace(has_answered);
+            }
+        }
+    }
+
+    /// Reads the site's commits and settings after each successful probe. This is a task of its own, so that a statement that hangs delays
+    /// neither the probes nor the repairs.
+    pub(crate) async fn inspect(self, mut answered: watch::Receiver<bool>) {
+        while matches!(self.cancel.run_until_cancelled(answered.changed()).await, Some(Ok(()))) {
+            if !*answered.borrow_and_update() {
+                continue;
+            }
+            let known = self.group.borrow().clone();
+            match inspection::inspect(&self.ctx, &known, &self.site).await {
+                Ok(found) => {
+                    if *answered.borrow() && !self.tell(SiteChange::Inspected(Box::new(found))).await {
+                        return;
+                    }
+                }
+                Err(error) => {
+                    tracing::debug!(group = %known.key, site = %self.site.name, %error, "the site's settings were not read")
+                }
+            }
         }
     }
 
     /// Keeps the site at the primary, and the primary's commits as durable as the spec asks for, after each look that had an answer,
     /// until cancelled or no looks come any more.
     pub(crate) async fn follow(self, mut answered: watch::Receiver<bool>, generation: Generation) {
-        let mut unguarded = 0_u32;
         while matches!(self.cancel.run_until_cancelled(answered.changed()).await, Some(Ok(()))) {
             if !*answered.borrow_and_update() {
                 continue;
@@ -122,17 +145,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
             };
             let converged = follow(&self.ctx, &known, primary, &self.site, &generation).await;
             let kept = reconcile_semi_sync(&self.ctx, &known, primary, &self.site, &generation).await;
-            let problem = if primary.name == self.site.name {
-                lease::unguarded(&self.ctx, &known, &self.site).await
-            } else {
-                None
-            };
-            unguarded = if problem.is_some() {
-                unguarded.saturating_add(1)
-            } else {
-                0
-            };
-            let guard = SiteChange::Guard(problem.filter(|_| unguarded >= UNGUARDED));
+
             // Of a site that has fallen silent meanwhile nothing is known any more.
             if !*answered.borrow() {
                 continue;
@@ -140,7 +153,6 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
             for news in [
                 converged.map(|converged| SiteChange::Converged(primary.name.clone(), converged)),
                 kept.map(SiteChange::SemiSync),
-                Some(guard),
             ]
             .into_iter()
             .flatten()

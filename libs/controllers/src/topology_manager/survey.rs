@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bloodraven_failover::detection::Look;
+use bloodraven_failover::fitness::settings::assess;
 use bloodraven_failover::gtids::received;
 use bloodraven_ports::{Clock, Database, GroupStore, ServerObservation, Sidecars};
 use bloodraven_types::emergency::{Consent, SurveyAnswer, SurveyCandidates, Surveyed, SurveyedSite};
@@ -11,12 +12,14 @@ use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{ConfigDuration, Fact, Group, SiteRole};
 use futures::future::{Either, select};
 
-use crate::common::probe;
 use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext};
 use crate::common::stop_receiver::STOPPED;
+use crate::common::{inspection, probe};
 
 /// How long a site may take to answer: the dead one is among those that are asked.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// How long a site may take to report its settings. For a slower one the recorded problems apply.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Before a look that follows one which came to nothing.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -43,14 +46,34 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
         let patience = if source == Some(&site.name) { STOPPED } else { PATIENCE };
         let look = probe::detect(ctx, site, patience);
         let (look, consent) = both(look, consent(sidecars, &group, site, given)).await;
+        let delay = match &look {
+            Look::Answered(observation) => observation.channels.iter().map(|channel| channel.delay_seconds).max(),
+            Look::Saturated(_) | Look::Silent(_) => None,
+        };
         SurveyedSite {
             site: site.name.clone(),
             role: site.role,
             answer: answer(look),
             consent,
+            problems: None,
+            source_delay_seconds: delay.filter(|delay| *delay > 0),
         }
     });
-    let sites = futures::future::join_all(looks).await;
+    let mut sites = futures::future::join_all(looks).await;
+    let responding: Vec<&SiteSpec> = group
+        .spec
+        .sites
+        .iter()
+        .zip(&sites)
+        .filter_map(|(site, surveyed)| matches!(surveyed.answer, SurveyAnswer::Answered { .. }).then_some(site))
+        .collect();
+    let settings = inspection::settings_of(ctx, &group, responding.into_iter(), SETTINGS_TIMEOUT).await;
+    for (site, surveyed) in group.spec.sites.iter().zip(&mut sites) {
+        let primary = run.and_then(|run| run.source_site.as_ref());
+        surveyed.problems = settings
+            .contains_key(&site.name)
+            .then(|| assess(&group, site, &settings, primary));
+    }
     if cancel.is_set() {
         return Err(Refused::Cancelled);
     }

@@ -90,13 +90,12 @@ fn refuse_to_look(world: &World) {
     world.faults(SOURCE, query, 0, u32::MAX, Fault::Refuse(1227));
 }
 
-/// Clients come back for as long as their Service leads to the source. Writes stand still meanwhile, so the drain ends soon after the last
-/// of them has gone, however long that took. spec: PF-DRN-01
+/// A client that reconnects faster than the fencer can list the sessions does not prolong the drain. spec: PF-DRN-01
 #[test]
-fn the_last_client_is_missed_at_once() {
+fn a_client_that_always_comes_back_is_not_waited_for() {
     let world = draining(&[(1_001, true)]);
     let come_back = async {
-        for id in 1_002..=1_600 {
+        for id in 1_002..=40_000 {
             world.time.sleep(Duration::from_millis(1)).await;
             let come = |server: &mut Server| server.applications = vec![application(id, true)];
             world.state().change(SOURCE, come);
@@ -104,29 +103,7 @@ fn the_last_client_is_missed_at_once() {
     };
     let (fact, took) = timed(&world, || carry_out_beside(&world, come_back));
     assert_eq!(drained(&fact).remaining_connections, Some(0));
-    assert_took(took, 0.599..=0.75, "until the last one has gone");
-}
-
-/// A client that comes back a moment after its session was ended, again and again, is not there between two of its sessions: the drain finds
-/// that also when it has gone on for a while and looks less often. spec: PF-DRN-01
-#[test]
-fn a_client_that_always_comes_back_is_missed_in_between() {
-    let world = draining(&[(1_001, true)]);
-    let come_back = async {
-        for id in 1_002..=40_000 {
-            let has_gone = || world.state().server(SOURCE).unwrap().applications.is_empty();
-            // At first it is faster than any look.
-            let pause = if id < 4_000 { 1 } else { 20 };
-            world.time.sleep(Duration::from_millis(pause)).await;
-            if pause == 1 || has_gone() {
-                let come = |server: &mut Server| server.applications = vec![application(id, true)];
-                world.state().change(SOURCE, come);
-            }
-        }
-    };
-    let (fact, took) = timed(&world, || carry_out_beside(&world, come_back));
-    assert_eq!(drained(&fact).remaining_connections, Some(0));
-    assert_took(took, 2.9..=5.0, "until it is missed");
+    assert_took(took, 0.0..=0.05, "two passes");
 }
 
 /// The source is looked at while the claim is read. A look that takes longer than that is waited for and not given up, since what is given

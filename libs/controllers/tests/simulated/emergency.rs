@@ -166,6 +166,7 @@ fn an_emergency_of_a_group_that_was_never_opened_ends() {
             source_gtid_set: None,
             lease: LeaseSight::Lapsed,
             detail: "it does not answer".to_owned(),
+            commits_blocked: false,
         };
         world.bus().tell(&about, Fact::PrimaryLost(lost)).await.unwrap();
         let waits = |group: &Group| {
@@ -279,6 +280,7 @@ fn told(source: Option<(&str, ServerUuid)>, epoch: impl Fn(&Group) -> Epoch) -> 
             source_gtid_set: None,
             lease: LeaseSight::Lapsed,
             detail: "another client says so".to_owned(),
+            commits_blocked: false,
         };
         world.bus().tell(&about, Fact::PrimaryLost(lost)).await.unwrap();
         world.time.sleep(30 * SECOND).await;

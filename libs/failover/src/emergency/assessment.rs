@@ -2,9 +2,11 @@
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{Consent, SurveyAnswer, Surveyed, SurveyedSite};
+use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::words::{RecoveryState, Unpromotable};
 use bloodraven_types::{Group, ServerUuid, SiteRole};
 
+use crate::fitness::{self, code};
 use crate::reclone;
 
 /// The longest set that the status repeats, in bytes; a longer one is told by its count (report B07).
@@ -23,9 +25,38 @@ pub(super) struct Assessment<'a> {
     pub(super) detail: Option<String>,
     /// Whether it could be promoted, but for the group's data that it lacks: only an administrator decides that (report B14).
     pub(super) is_outdated: bool,
+    /// The problems that its settings show, and those that the status remembers.
+    pub(super) problems: Vec<SiteProblem>,
+}
+
+/// The problem that keeps an emergency failover from promoting a site. The promoter starts a stopped event scheduler, and resets a channel
+/// that it could not have moved.
+pub fn obstacle_to_promotion(problems: &[SiteProblem]) -> Option<&SiteProblem> {
+    let is_repaired =
+        |problem: &SiteProblem| [code::EVENT_SCHEDULER_OFF, code::UNSUPPORTED_CHANNEL].contains(&problem.code.as_str());
+    let obstacles = problems
+        .iter()
+        .filter(|problem| problem.prevents(SiteJob::Target) && !is_repaired(problem));
+    obstacles.min_by_key(|problem| can_be_overruled(problem))
+}
+
+/// An administrator may accept missing data, but not a primary without a guard. A pause or an UNTIL condition is theirs to end.
+fn can_be_overruled(problem: &SiteProblem) -> bool {
+    ![
+        code::GUARD_NOT_RUNNING,
+        code::SEMI_SYNC_PLUGIN_MISSING,
+        code::PAUSED,
+        code::UNTIL_CONDITION,
+    ]
+    .contains(&problem.code.as_str())
 }
 
 impl Assessment<'_> {
+    /// Whether the target may fetch transactions from it.
+    pub(super) fn is_donor(&self) -> bool {
+        fitness::obstacle(&self.problems, SiteJob::Donor).is_none()
+    }
+
     /// Whether its applier has stopped before the end of what it has received.
     pub(super) fn cannot_apply(&self) -> bool {
         let has_failed = matches!(
@@ -58,6 +89,7 @@ fn assess<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Assessmen
         reason: None,
         detail: None,
         is_outdated: false,
+        problems: fitness::merged(group, &site.site, site.problems.as_deref()),
     };
     let (executed, received, writable) = match &site.answer {
         SurveyAnswer::Answered {
@@ -97,6 +129,17 @@ fn assess<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Assessmen
         (SiteRole::PrimaryCandidate, false, Some(reason)) => Some(reason),
         (SiteRole::PrimaryCandidate, false, None) => consent(&site.consent, stopped, &mut assessment.detail),
     };
+    if assessment.reason.is_none()
+        && let Some(problem) = obstacle_to_promotion(&assessment.problems)
+    {
+        assessment.is_outdated = can_be_overruled(problem);
+        assessment.reason = Some(if assessment.is_outdated {
+            Unpromotable::Recloning
+        } else {
+            Unpromotable::Role
+        });
+        assessment.detail = Some(format!("{}: {}", problem.code, problem.message));
+    }
     if assessment.reason.is_none()
         && let Some(detail) = outdated(group, &assessment)
     {

@@ -11,7 +11,8 @@ use bloodraven_types::{Group, ServerUuid, SiteName, SiteRole};
 
 use super::assessment::{Assessment, LONGEST_SET, assess_all, counted, union};
 use super::known;
-use crate::history;
+use crate::fitness::{self, code};
+use crate::{durability, history};
 
 /// A site that loses its lease within this time after it was opened will most likely do so again.
 const SHORTLY: Duration = Duration::from_secs(60);
@@ -58,7 +59,7 @@ pub fn choose(group: &Group, surveyed: &Surveyed, stopped: bool, named: Option<&
     };
     let candidates = assessments
         .iter()
-        .map(|assessment| status(assessment, &assessments, chosen))
+        .map(|assessment| status(group, assessment, &assessments, chosen))
         .collect();
     Selection { choice, candidates }
 }
@@ -69,7 +70,7 @@ fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName
         let detail = format!("no site is promoted beside one that takes writes: {writable}");
         return wait(EmergencyWaitReason::SiteWritable, detail);
     }
-    let eligible: Vec<(&Assessment<'_>, &GtidSet)> = assessments
+    let mut eligible: Vec<(&Assessment<'_>, &GtidSet)> = assessments
         .iter()
         .filter(|assessment| assessment.reason.is_none())
         .filter_map(|assessment| Some((assessment, assessment.all.as_ref()?)))
@@ -80,7 +81,14 @@ fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName
         .chain(eligible.iter().copied());
     let by_name = named.and_then(|name| choosable.find(|(assessment, _)| assessment.site.site == *name));
     if eligible.is_empty() && by_name.is_none() {
-        return no_candidate(assessments);
+        return no_candidate(group, assessments);
+    }
+    // A primary whose commits hung has the most transactions, and would hang again. It keeps its role only if no other site can commit.
+    let can_commit = |assessment: &Assessment<'_>| {
+        !is_blocked_source(group, assessment) && lacks_ackers(group, assessments, assessment).is_none()
+    };
+    if eligible.iter().any(|(assessment, _)| can_commit(assessment)) {
+        eligible.retain(|(assessment, _)| !is_blocked_source(group, assessment));
     }
     let (best, set) = match by_name {
         Some(chosen) => chosen,
@@ -90,7 +98,7 @@ fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName
         },
     };
     if by_name.is_none()
-        && let Some(waiting) = known::unheard(group, assessments)
+        && let Some(waiting) = unsafe_to_commit(group, assessments, best)
     {
         return Choice::Wait(waiting);
     }
@@ -110,12 +118,25 @@ fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName
     {
         return Choice::Wait(waiting);
     }
+    if by_name.is_none() {
+        let supplier = rest
+            .as_ref()
+            .and_then(|(from, _)| assessments.iter().find(|assessment| assessment.site.site == *from));
+        let loss = known::unobtainable(group, assessments, &reached)
+            .or_else(|| too_stale(group, supplier.unwrap_or(best), &reached));
+        if let Some(loss) = loss {
+            return wait(
+                EmergencyWaitReason::IncomparableCandidates,
+                format!("{loss}; {}", choose_advice(group, best)),
+            );
+        }
+    }
     let (from, goal) = match rest {
         Some((from, more)) => (Some(from), set.union(&more)),
         None => (None, set.clone()),
     };
     let Some(server_uuid) = best.server_uuid else {
-        return no_candidate(assessments);
+        return no_candidate(group, assessments);
     };
     Choice::Promote {
         site: best.site.site.clone(),
@@ -127,6 +148,85 @@ fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName
         goal,
         from,
     }
+}
+
+fn is_blocked_source(group: &Group, assessment: &Assessment<'_>) -> bool {
+    let run = group.status.emergency.as_deref();
+    run.is_some_and(|run| run.commits_blocked && run.source_site.as_ref() == Some(&assessment.site.site))
+}
+
+fn choose_advice(group: &Group, site: &Assessment<'_>) -> String {
+    format!(
+        "to promote it anyway: kubectl bloodraven choose {} {} --accept-loss",
+        group.key.name, site.site.site
+    )
+}
+
+/// Under `SemiSync`: acknowledged writes may be missing, or the new primary could not commit.
+fn unsafe_to_commit(group: &Group, assessments: &[Assessment<'_>], best: &Assessment<'_>) -> Option<EmergencyWaiting> {
+    let unheard = known::unheard(group, assessments, &best.site.site).map(|waiting| waiting.detail);
+    let detail = match (unheard, lacks_ackers(group, assessments, best)) {
+        (None, None) => return None,
+        (Some(unheard), None) => format!("{unheard}; {}", choose_advice(group, best)),
+        (None, Some(lacking)) => format!("{lacking}; repair a site, or {}", durability::async_advice(group)),
+        // Accepting the loss alone would give the group a primary that cannot commit.
+        (Some(unheard), Some(lacking)) => format!(
+            "{unheard}; also, {lacking}; bring a site back, or give up those writes and {}",
+            durability::async_advice(group)
+        ),
+    };
+    Some(EmergencyWaiting {
+        reason: EmergencyWaitReason::AckersSilent,
+        detail,
+    })
+}
+
+/// Why no commit could succeed on `target` after its promotion. A former primary may be reopened regardless: that moves no role, and its
+/// replicas can follow it when they return.
+fn lacks_ackers(group: &Group, assessments: &[Assessment<'_>], target: &Assessment<'_>) -> Option<String> {
+    let wait_count = durability::wait_count(&group.spec)?;
+    if group.status.emergency.as_deref()?.source_site.as_ref() == Some(&target.site.site) {
+        return None;
+    }
+    let others = assessments
+        .iter()
+        .filter(|other| other.site.site != target.site.site && other.site.role.may_acknowledge());
+    let obstacle = |other: &Assessment<'_>| {
+        let site = group.site(&other.site.site)?;
+        let cause = if other.all.is_none() {
+            "is unreachable"
+        } else if is_blocked_source(group, other) {
+            "could not commit"
+        } else if durability::could_acknowledge(group, site, &other.problems) {
+            return None;
+        } else {
+            fitness::obstacle(&other.problems, bloodraven_types::fitness::SiteJob::Replica)
+                .map_or("needs a reclone", |problem| &problem.message)
+        };
+        Some(format!("\"{}\": {cause}", site.name))
+    };
+    let obstacles: Vec<String> = others.clone().filter_map(obstacle).collect();
+    let available = others.count() - obstacles.len();
+    (available < wait_count as usize).then(|| {
+format!(
+"no commit could succeed on \"{}\": it needs {wait_count} acknowledgements and {available} sites can give one ({})",
+target.site.site,
+obstacles.join("; ")
+)
+})
+}
+
+/// The loss, if it is more than `spec.replication.maxDataLossSeconds` allows. `freshest` is the site whose transactions the target ends up with.
+fn too_stale(group: &Group, freshest: &Assessment<'_>, goal: &GtidSet) -> Option<String> {
+    let limit = group.spec.replication.max_data_loss_seconds?;
+    let lost = known::at_source(group, group.status.emergency.as_deref()?).subtract(goal);
+    let is_stale = limit == 0 || fitness::has(&freshest.problems, code::STALE);
+    (is_stale && !lost.is_empty()).then(|| {
+format!(
+"the best candidate lacks {} of the lost primary, more than {limit} s of writes (spec.replication.maxDataLossSeconds)",
+counted(&lost)
+)
+})
 }
 
 /// The first by preference among those that have everything that any of them has.
@@ -151,6 +251,7 @@ fn preference(group: &Group, assessment: &Assessment<'_>) -> (u8, usize, usize) 
     let rank = match run {
         _ if assessment.cannot_apply() => 3,
         Some(run) if was_in_vain(run, site) => 3,
+        Some(run) if was_too_slow(run, assessment) => 3,
         Some(run) if was_just_opened(group, run, site) => 2,
         Some(run) if run.cause == EmergencyCause::NoWriter && run.source_site.as_ref() == Some(site) => 0,
         Some(_) | None => 1,
@@ -190,6 +291,17 @@ fn was_in_vain(run: &EmergencyFailover, site: &SiteName) -> bool {
     in_vain && run.candidates.iter().any(tried)
 }
 
+/// Whether this site was chosen last and still has transactions to apply. A candidate that has applied them all can be promoted at once.
+fn was_too_slow(run: &EmergencyFailover, assessment: &Assessment<'_>) -> bool {
+    let tried = |candidate: &CandidateStatus| candidate.name == assessment.site.site && candidate.reason.is_none();
+    run.wait_reason == Some(EmergencyWaitReason::TargetChanged)
+        && run.candidates.iter().any(tried)
+        && assessment
+            .all
+            .as_ref()
+            .is_some_and(|all| !assessment.executed.contains(all))
+}
+
 /// A candidate that answers but cannot be promoted now may have what the best one has not: then it is waited for, with the
 /// loss named. What only a site has that is never promoted cannot be had by waiting.
 fn avoidable_loss(assessments: &[Assessment<'_>], best: &Assessment<'_>, set: &GtidSet) -> Option<EmergencyWaiting> {
@@ -222,7 +334,7 @@ fn avoidable_loss(assessments: &[Assessment<'_>], best: &Assessment<'_>, set: &G
     })
 }
 
-fn no_candidate(assessments: &[Assessment<'_>]) -> Choice {
+fn no_candidate(group: &Group, assessments: &[Assessment<'_>]) -> Choice {
     let unwilling: Vec<String> = assessments
         .iter()
         .filter(|assessment| {
@@ -241,8 +353,12 @@ fn no_candidate(assessments: &[Assessment<'_>]) -> Choice {
         .filter(|assessment| assessment.is_outdated)
         .map(told)
         .collect();
-    if !outdated.is_empty() {
-        let detail = format!("a human must accept what the site lacks: {}", outdated.join("; "));
+    if let Some(first) = assessments.iter().find(|assessment| assessment.is_outdated) {
+        let detail = format!(
+            "a human must accept what the site lacks: {}; {}",
+            outdated.join("; "),
+            choose_advice(group, first)
+        );
         return wait(EmergencyWaitReason::IncomparableCandidates, detail);
     }
     let reasons: Vec<String> = assessments
@@ -307,7 +423,12 @@ fn wait(reason: EmergencyWaitReason, detail: String) -> Choice {
     Choice::Wait(EmergencyWaiting { reason, detail })
 }
 
-fn status(assessment: &Assessment<'_>, assessments: &[Assessment<'_>], chosen: Option<&SiteName>) -> CandidateStatus {
+fn status(
+    group: &Group,
+    assessment: &Assessment<'_>,
+    assessments: &[Assessment<'_>],
+    chosen: Option<&SiteName>,
+) -> CandidateStatus {
     let extra = extra(assessment, assessments);
     let text = extra.to_string();
     let count = |set: &GtidSet| u64::try_from(set.count()).unwrap_or(u64::MAX);
@@ -324,5 +445,7 @@ fn status(assessment: &Assessment<'_>, assessments: &[Assessment<'_>], chosen: O
         },
         detail: assessment.detail.clone(),
         unapplied_gtid: assessment.remembered.to_text(),
+        source_delay_seconds: crate::recovery::delay_before_failover(group, &assessment.site.site)
+            .or(assessment.site.source_delay_seconds),
     }
 }

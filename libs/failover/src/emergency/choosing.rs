@@ -6,9 +6,10 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::annotation::{self, EMERGENCY_CHOICE};
 use bloodraven_types::command::Command;
 use bloodraven_types::emergency::{
-    DrainRelay, EmergencyFailover, EmergencyWaiting, RelayDrain, RelayDrained, RelayNotDrained, SurveyCandidates,
-    Surveyed,
+    CandidateStatus, DrainRelay, EmergencyFailover, EmergencyWaiting, RelayDrain, RelayDrained, RelayNotDrained,
+    SurveyCandidates, Surveyed,
 };
+use bloodraven_types::group::SiteSpec;
 use bloodraven_types::record::Promotion;
 use bloodraven_types::words::{EmergencyOutcome, EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
 use bloodraven_types::{EventReason, Group, ServerUuid, SiteName, StepState, Timestamp};
@@ -21,6 +22,9 @@ use crate::step::Verdict;
 /// How long a site may take writes, against the revoked lease, before the emergency leaves it to split-brain handling: its
 /// sidecar fences it within a lease, and its guard soon after.
 const WRITABLE_PATIENCE: Duration = Duration::from_secs(30);
+
+/// How long a target applies its relay log before a candidate without its sidecar's consent is surveyed again.
+const RECONSIDER_AFTER: Duration = Duration::from_secs(5);
 
 /// What a target is, once it is chosen.
 struct Target {
@@ -61,7 +65,16 @@ pub(super) fn drained_now(group: &Group, run: &EmergencyFailover, drained: &Rela
     if let Some(relay) = &mut next.relay {
         relay.completion_time = Some(now);
     }
-    Verdict::Write(advance(group, intended(next, now)))
+    let step = advance(group, intended(next, now));
+    if drained.killed_sessions.is_empty() {
+        return Verdict::Write(step);
+    }
+    let sessions: Vec<String> = drained.killed_sessions.iter().map(ToString::to_string).collect();
+    let message = format!(
+        "killed sessions that blocked the replication applier: {}",
+        crate::preflight::listed(&sessions)
+    );
+    Verdict::Write(event(step, EventReason::EmergencyFailoverWaiting, message))
 }
 
 /// The target is given up when its role in the current spec is no candidate's any more (report B61), and when an administrator has chosen another
@@ -85,15 +98,50 @@ pub(super) fn still_draining(group: &Group, run: &EmergencyFailover, now: Timest
     }
 }
 
+/// The other candidates to probe after the target has applied its relay log for `waited`, each with whether an administrator chose it. One that
+/// the last survey found unpromotable is reconsidered only after a while: each survey is a status write and an Event.
+pub fn rivals(group: &Group, waited: Duration) -> Vec<(&SiteSpec, bool)> {
+    let Some(run) = group.status.emergency.as_deref() else {
+        return Vec::new();
+    };
+    let chosen = chosen_site(group, run);
+    // Another survey would return the site that an administrator has chosen.
+    if chosen.is_some() && chosen == run.target_site {
+        return Vec::new();
+    }
+    let is_due = |candidate: &&CandidateStatus| match candidate.reason {
+        Some(Unpromotable::Silent | Unpromotable::LessPreferred) if !run.commits_blocked => true,
+        Some(Unpromotable::ConsentMissing | Unpromotable::PromiseRunning) => waited >= RECONSIDER_AFTER,
+        Some(Unpromotable::Silent | Unpromotable::LessPreferred) => Some(&candidate.name) != run.source_site.as_ref(),
+        Some(
+            Unpromotable::Role
+            | Unpromotable::Writable
+            | Unpromotable::InvalidGTID
+            | Unpromotable::RelayNotApplied
+            | Unpromotable::Recloning,
+        )
+        | None => false,
+    };
+    let sites = run
+        .candidates
+        .iter()
+        .filter(is_due)
+        .filter_map(|candidate| group.site(&candidate.name));
+    sites
+        .filter(|site| site.role == SiteRole::PrimaryCandidate)
+        .map(|site| (site, chosen.as_ref() == Some(&site.name)))
+        .collect()
+}
+
 /// The site that an administrator has chosen in place of the target, if the last survey lets it be promoted.
 fn chosen_instead(group: &Group, run: &EmergencyFailover, target: &SiteName) -> Option<SiteName> {
-    let named = named(group, run).filter(|named| named != target)?;
+    let named = chosen_site(group, run).filter(|named| named != target)?;
     let known = run.candidates.iter().find(|candidate| candidate.name == named)?;
     (known.reason == Some(Unpromotable::LessPreferred)).then_some(named)
 }
 
 /// The site that an administrator has chosen for this emergency.
-fn named(group: &Group, run: &EmergencyFailover) -> Option<SiteName> {
+pub fn chosen_site(group: &Group, run: &EmergencyFailover) -> Option<SiteName> {
     let value = group.annotation(EMERGENCY_CHOICE)?;
     annotation::emergency_choice(value, run.run_id)
 }
@@ -105,7 +153,7 @@ pub(super) fn surveyed_now(group: &Group, run: &EmergencyFailover, surveyed: &Su
         .as_ref()
         .and_then(|lease| lease.proof.as_ref())
         .is_some_and(bloodraven_types::emergency::StopProof::outweighs_promises);
-    let weighed = choice::choose(group, surveyed, stopped, named(group, run).as_ref());
+    let weighed = choice::choose(group, surveyed, stopped, chosen_site(group, run).as_ref());
     let mut next = run.clone();
     next.candidates = weighed.candidates;
     match weighed.choice {
@@ -157,11 +205,18 @@ fn chosen(group: &Group, mut run: EmergencyFailover, target: Target, now: Timest
     run.target_server_uuid = Some(target.server_uuid);
     run.gtid_set = Some(target.goal.to_string());
     run.left_behind = (!target.left_behind.is_empty()).then(|| target.left_behind.to_string());
+    // With enough ackers heard, and no administrator overruling them, the goal holds every acknowledged write.
+    let is_lossless = run.ackers_heard.is_some() && chosen_site(group, &run).is_none();
     let lost = (!target.left_behind.is_empty()).then(|| {
         format!(
-            "\"{}\" is promoted without {} transactions that other servers have: {}",
+            "\"{}\" is promoted without {} transactions that other servers have{}: {}",
             target.site,
             target.left_behind.count(),
+            if is_lossless {
+                " (no client saw them commit)"
+            } else {
+                ""
+            },
             target.left_behind
         )
     });
@@ -210,6 +265,9 @@ fn intended(mut run: EmergencyFailover, now: Timestamp) -> EmergencyFailover {
 }
 
 pub(super) fn not_drained(group: &Group, run: &EmergencyFailover, not: &RelayNotDrained, now: Timestamp) -> Verdict {
+    if not.superseded {
+        return survey_again(group, run, EmergencyWaitReason::TargetChanged, &not.detail, now);
+    }
     let target = run.target_site.as_ref().map_or("", |site| site.as_str());
     let detail = if not.missing.is_empty() {
         format!("\"{target}\": {}", not.detail)

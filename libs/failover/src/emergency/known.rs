@@ -4,12 +4,12 @@
 //! its receiver has heard of a source since that start, and only while nothing is missing that an earlier look has seen there.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::emergency::{AckersHeard, CandidateStatus, EmergencyWaiting, Surveyed};
+use bloodraven_types::emergency::{AckersHeard, CandidateStatus, EmergencyFailover, EmergencyWaiting, Surveyed};
 use bloodraven_types::words::EmergencyWaitReason;
 use bloodraven_types::{Group, ServerUuid, SiteName};
 
 use super::assessment::{Assessment, assess_all, counted, union};
-use crate::{durability, healing};
+use crate::{durability, fitness, healing};
 
 /// Whether the site's answer tells of everything that it ever acknowledged.
 fn tells_all(assessment: &Assessment<'_>) -> bool {
@@ -85,7 +85,7 @@ fn gone(group: &Group, assessments: &[Assessment<'_>]) -> Option<EmergencyWaitin
 
 /// So few ackers tell of everything they acknowledged that some of it may be nowhere else. The old primary itself knows everything, when
 /// it answers (X-ACK-01).
-pub(super) fn unheard(group: &Group, assessments: &[Assessment<'_>]) -> Option<EmergencyWaiting> {
+pub(super) fn unheard(group: &Group, assessments: &[Assessment<'_>], target: &SiteName) -> Option<EmergencyWaiting> {
     let run = group.status.emergency.as_deref()?;
     let source = run.source_site.as_ref()?;
     if let Some(gone) = gone(group, assessments) {
@@ -103,7 +103,8 @@ pub(super) fn unheard(group: &Group, assessments: &[Assessment<'_>]) -> Option<E
         let same = run
             .source_server_uuid
             .is_none_or(|server| assessment.server_uuid == Some(server));
-        assessment.all.is_some() && same
+        let reaches_target = target == source || assessment.is_donor() && !is_cut_from_replicas(group, run);
+        assessment.all.is_some() && same && reaches_target
     });
     // The role may have gone on from there since, to a site whose writes it does not know.
     let was_last = healing::last_failover_target(group).is_none_or(|last| last == *source);
@@ -139,41 +140,101 @@ pub(super) fn rest(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet)
         .or_else(|| surviving(group, assessments, set))
 }
 
+/// Whether the former primary's commits waited for acknowledgements in vain: then no replica can fetch anything from it either.
+fn is_cut_from_replicas(group: &Group, run: &EmergencyFailover) -> bool {
+    run.commits_blocked && durability::wait_count(&group.spec).is_some()
+}
+
 /// What the old primary itself has, where it answers and has everything that the target has. Left to it when a try at that came to
 /// nothing.
 fn still_at_source(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
     let run = group.status.emergency.as_deref()?;
-    if run.wait_reason == Some(EmergencyWaitReason::RelayNotApplied) {
+    if run.wait_reason == Some(EmergencyWaitReason::RelayNotApplied) || is_cut_from_replicas(group, run) {
         return None;
     }
     let source = assessments
         .iter()
         .find(|assessment| Some(&assessment.site.site) == run.source_site.as_ref())?;
     let more = source.executed.subtract(set);
-    (source.all.is_some() && source.executed.contains(set) && !more.is_empty())
+    (source.all.is_some() && source.is_donor() && source.executed.contains(set) && !more.is_empty())
         .then(|| (source.site.site.clone(), more))
 }
 
-/// What the ackers have of the old primary's own transactions, and the one that has most of what `set` lacks.
+/// The fit acker that has most of the acknowledged transactions that `set` lacks, and those transactions.
 fn acknowledged(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
-    let run = group.status.emergency.as_deref()?;
-    let quorum = durability::quorum(group, run.source_site.as_ref()?)?;
+    let donors = only_at_ackers(group, assessments, set)
+        .into_iter()
+        .filter(|(acker, _)| acker.is_donor());
+    // A delayed replica has to give up its delay, so it comes last among equals.
+    let (acker, more) = donors.max_by_key(|(acker, more)| (more.count(), acker.site.source_delay_seconds.is_none()))?;
+    Some((acker.site.site.clone(), more))
+}
+
+/// Each acker that has transactions of the old primary which `set` lacks, with those transactions.
+fn only_at_ackers<'a, 'b>(
+    group: &Group,
+    assessments: &'a [Assessment<'b>],
+    set: &GtidSet,
+) -> Vec<(&'a Assessment<'b>, GtidSet)> {
+    let source = group
+        .status
+        .emergency
+        .as_deref()
+        .and_then(|run| run.source_site.as_ref());
+    let Some(quorum) = source.and_then(|source| durability::quorum(group, source)) else {
+        return Vec::new();
+    };
     // What a follower wrote itself was never acknowledged. Everything else counts: the primary may have been lost before the topology
     // manager saw its server, or that it was the primary.
     let followers = assessments
         .iter()
-        .filter(|assessment| Some(&assessment.site.site) != run.source_site.as_ref());
+        .filter(|assessment| Some(&assessment.site.site) != source);
     let own: Vec<ServerUuid> = followers.filter_map(|assessment| assessment.server_uuid).collect();
-    let lacking = |assessment: &Assessment<'_>| {
+    let lacking = |assessment: &'a Assessment<'b>| {
         let all = assessment.all.clone()?;
         let acknowledged = own.iter().fold(all, |all, own| all.without(own.as_uuid()));
         let more = acknowledged.subtract(set);
-        (!more.is_empty()).then(|| (assessment.site.site.clone(), more))
+        (!more.is_empty()).then_some((assessment, more))
     };
     let ackers = assessments
         .iter()
         .filter(|assessment| quorum.ackers.contains(&assessment.site.site));
-    ackers.filter_map(lacking).max_by_key(|(_, more)| more.count())
+    ackers.filter_map(lacking).collect()
+}
+
+/// Acknowledged transactions that `goal` lacks and that only a site has which is unfit to pass them on.
+pub(super) fn unobtainable(group: &Group, assessments: &[Assessment<'_>], goal: &GtidSet) -> Option<String> {
+    only_at_ackers(group, assessments, goal)
+        .into_iter()
+        .find_map(|(acker, more)| {
+            let problem = fitness::obstacle(&acker.problems, bloodraven_types::fitness::SiteJob::Donor)?;
+            Some(format!(
+                "only \"{}\" has {} that clients may have seen committed, and they cannot be fetched from there: {}",
+                acker.site.site,
+                counted(&more),
+                problem.message
+            ))
+        })
+}
+
+/// Everything that the former primary is known to have committed.
+pub(super) fn at_source(group: &Group, run: &EmergencyFailover) -> GtidSet {
+    let status = run
+        .source_site
+        .as_ref()
+        .and_then(|source| fitness::status_of(group, source));
+    // Under SemiSync a fenced primary also shows commits that no client saw succeed.
+    let status = status
+        .filter(|status| durability::wait_count(&group.spec).is_none() && status.server_uuid == run.source_server_uuid);
+    let sets = [
+        run.source_gtid_set.as_deref(),
+        status.and_then(|status| status.gtid_executed.as_deref()),
+    ];
+    let sets = sets
+        .into_iter()
+        .flatten()
+        .filter_map(|text| text.parse::<GtidSet>().ok());
+    sets.fold(GtidSet::new(), |all, set| all.union(&set))
 }
 
 /// Whether the site is known to hold what the primary had not.
@@ -192,7 +253,9 @@ fn surviving(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Op
         return None;
     }
     let followers = assessments.iter().filter(|assessment| {
-        Some(&assessment.site.site) != run.source_site.as_ref() && !has_parted(group, &assessment.site.site)
+        Some(&assessment.site.site) != run.source_site.as_ref()
+            && !has_parted(group, &assessment.site.site)
+            && assessment.is_donor()
     });
     let more = followers.map(|assessment| (assessment.site.site.clone(), assessment.executed.subtract(set)));
     more.filter(|(_, more)| !more.is_empty() && more.without(primary.as_uuid()).is_empty())

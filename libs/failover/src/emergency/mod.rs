@@ -27,9 +27,12 @@ use crate::step::Verdict;
 use crate::summary::summarised;
 
 pub use crate::claim::{check_claimed_emergency as check_claimed, holds_claim};
+pub use assessment::obstacle_to_promotion;
 pub use choice::{Choice, Selection, choose};
+pub use choosing::{chosen_site, rivals};
 pub use known::has_parted;
 pub use record::{Illegal, Input};
+pub use starting::lease_missing;
 
 /// What `input` makes of `group` at `now`.
 ///
@@ -152,11 +155,11 @@ fn has_ended(group: &Group, run_id: RunId) -> bool {
     latest.is_some_and(|run| run.run_id == run_id)
 }
 
-/// Whether an emergency can deal with a loss. Without a write lease nothing could ever prove that the old primary has stopped: an administrator
-/// has to, unless the group says that it does without proof.
+/// Whether an emergency can deal with a loss. With the write lease switched off nothing could ever prove that the old primary has stopped:
+/// an administrator has to, unless the group says that it does without proof.
 pub fn can_deal_with(group: &Group, lost: &PrimaryLost) -> bool {
     let needs_no_proof = group.annotation(annotation::EMERGENCY_WITHOUT_LEASE) == Some("true");
-    lost.lease != LeaseSight::None || (needs_no_proof && !group.spec.write_lease.enabled)
+    lost.lease != LeaseSight::None || group.spec.write_lease.enabled || needs_no_proof
 }
 
 /// Whether a loss that is seen now has to be told: not while an emergency is at work on it, and again once what that has promoted is lost

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bloodraven_gtid::GtidSet;
 use bloodraven_types::command::{Command, PublishAuthority};
 use bloodraven_types::emergency::{
     CandidateNotPromoted, CandidatePromoted, EmergencyFailover, EmergencyWaiting, PrimaryLost, PromoteCandidate,
@@ -12,7 +13,9 @@ use bloodraven_types::record::DnsPublication;
 use bloodraven_types::words::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::{EventReason, Group, SiteName, StepState, Timestamp, Warning};
 
+use super::assessment::{LONGEST_SET, counted};
 use super::choosing::survey_again;
+use super::known;
 use super::record::{advance, end, event, not_waiting, release, waiting as wait_on};
 use crate::step::{Effect, Verdict, Write};
 use crate::{history, roles};
@@ -108,7 +111,11 @@ pub(super) fn promoted_now(
         // A site that was seen to take writes after all has not told what it had at first.
         promotion_gtid_executed: Some(promoted.gtid_executed.clone()).filter(|set| !set.is_empty()),
     };
+    let loss = record_loss(group, &mut next, promoted);
     let mut step = advance(group, next);
+    if let Some(loss) = loss {
+        step = event(step, EventReason::DataLossDetected, format!("\"{target}\" {loss}"));
+    }
     release(&mut step);
     if let Write::Status(status) = &mut step.write {
         history::record(status, record);
@@ -117,6 +124,30 @@ pub(super) fn promoted_now(
         why: "emergencyRecorded",
     });
     Verdict::Write(event(step, EventReason::FailoverExecuted, message))
+}
+
+/// Records everything that the promoted site is known to lack. Returns the text for an Event, unless the choice has reported all of it.
+fn record_loss(group: &Group, run: &mut EmergencyFailover, promoted: &CandidatePromoted) -> Option<String> {
+    // A site that was only seen to accept writes has not reported its set.
+    let executed = run
+        .gtid_set
+        .as_deref()?
+        .parse::<GtidSet>()
+        .ok()?
+        .union(&promoted.gtid_executed.parse().ok()?);
+    let left_behind: GtidSet = run.left_behind.as_deref().unwrap_or_default().parse().ok()?;
+    let lost = known::at_source(group, run).union(&left_behind).subtract(&executed);
+    if lost.is_empty() {
+        return None;
+    }
+    run.lost_transaction_count = Some(crate::reclone::count(&lost));
+    run.lost_gtid = Some(lost.to_string()).filter(|text| text.len() <= LONGEST_SET);
+    (!left_behind.contains(&lost)).then(|| {
+format!(
+"was promoted without at least {} that the former primary had committed; that server may hold the only copy",
+counted(&lost)
+)
+})
 }
 
 /// The promoted site did not answer the promoter, and takes writes: it is the primary, which was not recorded yet.
@@ -160,6 +191,7 @@ pub(super) fn not_promoted(
             next.cause = EmergencyCause::PromotedSiteLost;
             next.source_server_uuid = run.target_server_uuid;
             next.source_gtid_set = None;
+            next.commits_blocked = false;
         }
         return Verdict::Write(step);
     }

@@ -1,14 +1,16 @@
 //! Before anything is owned: what stands in the way of an emergency, and the write that takes the claim.
 
 use bloodraven_types::emergency::{EmergencyFailover, EmergencyWaiting, LeaseSight, PrimaryLost};
-use bloodraven_types::group::{ClaimKind, GroupStatus};
+use bloodraven_types::group::{ClaimKind, GroupStatus, SiteSpec};
 use bloodraven_types::words::{EmergencyCause, EmergencyPhase, EmergencyWaitReason};
-use bloodraven_types::{Epoch, EventReason, Group, Revision, RunId, SiteName, Timestamp, annotation};
+use bloodraven_types::{
+    Epoch, EventReason, Group, Revision, RunId, SiteName, SiteRole, SiteState, Timestamp, annotation,
+};
 
 use super::record::{event, not_waiting, waiting};
 use crate::claimant::{self, ClaimRefusal, Claimant};
-use crate::history;
 use crate::step::{Step, Verdict, Write};
+use crate::{fitness, history};
 
 /// The first report of a loss.
 pub(super) fn begin(group: &Group, run_id: RunId, lost: &PrimaryLost, now: Timestamp) -> Verdict {
@@ -30,6 +32,7 @@ fn begin_or_wait(group: &Group, run: EmergencyFailover, lost: &PrimaryLost, now:
 pub(super) fn told_again(group: &Group, run: &EmergencyFailover, lost: &PrimaryLost, now: Timestamp) -> Verdict {
     let mut run = run.clone();
     run.cause = lost.cause;
+    run.commits_blocked = lost.commits_blocked;
     // A topology manager that has just begun knows less than the one before.
     if lost.source != run.source_site || lost.source_server_uuid.is_some() {
         run.source_server_uuid = lost.source_server_uuid;
@@ -49,6 +52,7 @@ fn fresh(run_id: RunId, lost: &PrimaryLost, now: Timestamp) -> EmergencyFailover
         source_site: lost.source.clone(),
         source_server_uuid: lost.source_server_uuid,
         source_gtid_set: lost.source_gtid_set.clone(),
+        commits_blocked: lost.commits_blocked,
         start_time: now,
         claim_time: None,
         wait_reason: None,
@@ -60,6 +64,8 @@ fn fresh(run_id: RunId, lost: &PrimaryLost, now: Timestamp) -> EmergencyFailover
         target_server_uuid: None,
         gtid_set: None,
         left_behind: None,
+        lost_gtid: None,
+        lost_transaction_count: None,
         ackers_heard: None,
         relay: None,
         promotion: None,
@@ -94,7 +100,39 @@ fn take(
         },
         detail: refused.to_string(),
     })?;
+    let is_chosen = super::chosen_site(group, run).is_some();
+    if lost.lease == LeaseSight::None && group.spec.write_lease.enabled {
+        // An administrator who confirms that the former primary has stopped also overrules the cooldown.
+        return if is_chosen {
+            Ok(taken.status)
+        } else {
+            Err(lease_missing(group, lost.source.as_ref()))
+        };
+    }
     cooled_down(group, lost, now).map(|()| taken.status)
+}
+
+/// Without a Lease nothing shows that the former primary ever had a sidecar and a guard, so no wait proves that it has stopped.
+pub fn lease_missing(group: &Group, source: Option<&SiteName>) -> EmergencyWaiting {
+    let responds = |site: &&SiteSpec| {
+        let status = fitness::status_of(group, &site.name);
+        site.role == SiteRole::PrimaryCandidate && status.is_some_and(|status| status.state == SiteState::ReadOnly)
+    };
+    let candidate = group
+        .spec
+        .sites
+        .iter()
+        .filter(responds)
+        .min_by_key(|site| Some(&site.name) != source);
+    EmergencyWaiting {
+        reason: EmergencyWaitReason::LeaseUnreachable,
+        detail: format!(
+            "the group has no write Lease, so nothing proves that an unreachable site accepts no writes; make sure that every unreachable \
+             server is stopped or has its sidecar and guard, then run: kubectl bloodraven choose {} {} --accept-loss",
+            group.key.name,
+            candidate.map_or("SITE", |site| site.name.as_str())
+        ),
+    }
 }
 
 /// No failover was recorded within the cooldown, or the old primary is seen to have stopped.

@@ -10,6 +10,15 @@ use bloodraven_types::{HolderIdentity, LeaseContent, LeaseDuration, LeaseEpoch, 
 /// given once more. The target's sidecar counts on it (X-LEASE-01).
 pub const OPEN_WITHIN: Duration = Duration::from_secs(1);
 
+/// The most that a grant adds to the lease's duration, and so to [`OPEN_WITHIN`], on a slow API server. A waiter waits that much longer, so
+/// the target may be opened that much later. The sum stays below the time after which a sidecar gives an unused lease back.
+pub const MAX_EXTENSION: Duration = Duration::from_secs(3);
+
+/// The extension for a grant on an API server that takes `latency` for a write, in whole seconds.
+pub fn extension_for(latency: Duration) -> Duration {
+    Duration::from_secs((latency * 3 / 2).as_secs() + 1).min(MAX_EXTENSION)
+}
+
 /// The first lease of a group: there is none yet. `at_least` is the newest epoch that its maker knows of.
 pub fn first(holder: &HolderIdentity, duration: LeaseDuration, at_least: LeaseEpoch) -> LeaseContent {
     LeaseContent {
@@ -18,6 +27,15 @@ pub fn first(holder: &HolderIdentity, duration: LeaseDuration, at_least: LeaseEp
         duration,
         epoch: at_least.next(),
         peers: None,
+    }
+}
+
+/// A lease for a group that has none, already taken away from the server that may still accept writes. That server's sidecar can no longer
+/// create one, and the usual wait applies.
+pub fn first_revoked(former: &HolderIdentity, duration: LeaseDuration, at_least: LeaseEpoch) -> LeaseContent {
+    LeaseContent {
+        state: LeaseState::Revoked,
+        ..first(former, duration, at_least)
     }
 }
 

@@ -8,7 +8,7 @@ use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::{Group, Reassert, RunId, ServerUuid, SiteName, SiteRole, StepState, Timestamp, WriteLease};
 
 use crate::judge::Answers;
-use crate::{healing, history};
+use crate::{fitness, healing, history};
 
 /// Between two re-asserts: a server that is fenced again and again is not opened in a tight loop.
 const BACK_OFF: Duration = Duration::from_secs(10);
@@ -191,6 +191,13 @@ pub fn judge(group: &Group, named: &Named, answers: &Answers) -> Result<ServerUu
                 });
             }
             Some(Ok(answer)) => answered.push((site, answer)),
+            Some(Err(_)) if site.name != named.site && fitness::is_paused(group, &site.name) => {}
+            Some(Err(error)) if site.name != named.site => {
+                return Err(unreachable(format!(
+                    "{error}; {}",
+                    fitness::annotations::pause_advice(group, &site.name)
+                )));
+            }
             Some(Err(error)) => return Err(unreachable(error.clone())),
             None => return Err(unreachable("it was not asked".to_owned())),
         }

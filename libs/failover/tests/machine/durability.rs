@@ -20,6 +20,7 @@ fn protected(wait_count: u32) -> Group {
             server_uuid: server(IAD),
             wait_count,
         }),
+        excluded: Vec::new(),
     });
     group
 }
@@ -39,7 +40,18 @@ fn enough_ackers_are_all_but_the_spared_ones() {
     assert_eq!(needed(&raised), Some((2, 2)), "it may not have been set up yet");
     let mut not_set_up = protected(1);
     not_set_up.status.semi_sync = None;
-    assert_eq!(needed(&not_set_up), None);
+    assert_eq!(
+        needed(&not_set_up),
+        Some((2, 2)),
+        "without a record every eligible site may have acknowledged"
+    );
+    let mut excluded = protected(1);
+    excluded.status.semi_sync = excluded
+        .status
+        .semi_sync
+        .as_ref()
+        .map(|status| bloodraven_failover::durability::excluded(&excluded, status, &site(FRA)));
+    assert_eq!(needed(&excluded), Some((1, 1)));
     let mut asynchronous = protected(1);
     asynchronous.spec.durability = Durability::Async;
     assert_eq!(needed(&asynchronous), None, "no commit waits for an acker any more");
@@ -165,7 +177,12 @@ fn silent_ackers_are_waited_for() {
     let (group, surveyed) = survey(1, &[(PDX, 99)]);
     assert_waits_for_ackers(&group, &surveyed, FRA);
     let (group, surveyed) = survey(2, &[(PDX, 99)]);
-    assert_eq!(chosen(&group, &surveyed, None), Ok(site(PDX)), "one is enough");
+    let waiting = chosen(&group, &surveyed, None).unwrap_err();
+    assert!(
+        waiting.detail.starts_with("no commit could succeed"),
+        "one site knows every write, but two have to acknowledge: {waiting:?}"
+    );
+    assert_eq!(chosen(&group, &surveyed, Some(PDX)), Ok(site(PDX)));
 }
 
 /// `name` is back after a start of its server, with what it had applied and without having heard of a source.

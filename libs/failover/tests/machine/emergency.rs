@@ -264,7 +264,7 @@ fn the_cooldown_holds_only_while_the_lost_primary_may_live() {
 fn only_a_group_that_asks_for_it_does_without_proof() {
     let mut group = Scene::new().group;
     let loss = |lease| loss(IAD, EmergencyCause::PrimaryUnreachable, lease);
-    for (enabled, says_so, expected) in [(true, true, false), (false, false, false), (false, true, true)] {
+    for (enabled, says_so, expected) in [(false, false, false), (false, true, true)] {
         group.spec.write_lease.enabled = enabled;
         group.annotations.clear();
         if says_so {
@@ -278,6 +278,25 @@ fn only_a_group_that_asks_for_it_does_without_proof() {
         );
         assert!(can_deal_with(&group, &loss(LeaseSight::Lapsed)));
     }
+    // With the lease switched on and missing, the emergency is recorded and owns nothing, whatever the annotation says.
+    group.spec.write_lease.enabled = true;
+    let input = bloodraven_failover::emergency::Input::Lost {
+        run_id: bloodraven_types::RunId::UNKNOWN,
+        lost: loss(LeaseSight::None),
+    };
+    let verdict = bloodraven_failover::emergency::step(&group, input, "2026-01-01T00:00:00Z".parse().unwrap()).unwrap();
+    let bloodraven_failover::Verdict::Write(bloodraven_failover::Step {
+        write: bloodraven_failover::Write::Status(status),
+        ..
+    }) = verdict
+    else {
+        panic!("{verdict:?}")
+    };
+    let run = status.emergency.unwrap();
+    assert_eq!(
+        (run.phase, run.wait_reason),
+        (EmergencyPhase::Detected, Some(EmergencyWaitReason::LeaseUnreachable))
+    );
 }
 
 /// A relay log that cannot be applied is refused with the loss named, and tried again by the next survey; the wait is told once.

@@ -38,6 +38,7 @@ pub(crate) fn facts() -> Vec<Fact> {
             source_gtid_set: None,
             lease: LeaseSight::Lapsed,
             detail: "iad does not answer within 1s".to_owned(),
+            commits_blocked: false,
         }),
         Fact::PrimaryBack(PrimaryBack { site: "iad".into() }),
         Fact::LeaseRevoked(revoked()),
@@ -54,10 +55,12 @@ pub(crate) fn facts() -> Vec<Fact> {
         Fact::Surveyed(Surveyed { sites: surveyed() }),
         Fact::RelayDrained(RelayDrained {
             target_server_uuid: target_uuid(),
+            killed_sessions: Vec::new(),
         }),
         Fact::RelayNotDrained(RelayNotDrained {
             detail: "1062: duplicate entry".to_owned(),
             missing: SET.to_owned(),
+            superseded: false,
         }),
         Fact::CandidatePromoted(CandidatePromoted {
             target_server_uuid: target_uuid(),
@@ -95,6 +98,8 @@ fn surveyed() -> Vec<SurveyedSite> {
         role,
         answer,
         consent,
+        problems: None,
+        source_delay_seconds: None,
     };
     vec![
         site(
@@ -191,6 +196,7 @@ fn emergency(phase: EmergencyPhase) -> EmergencyFailover {
             reason: Some(Unpromotable::ConsentMissing),
             detail: Some("the sidecar does not answer".to_owned()),
             unapplied_gtid: None,
+            source_delay_seconds: None,
         }],
         target_site: Some("pdx".into()),
         target_server_uuid: Some(target_uuid()),
@@ -220,5 +226,8 @@ fn emergency(phase: EmergencyPhase) -> EmergencyFailover {
             warnings: vec![Warning::DNSUpdateFailed],
         }),
         message: format!("run {} of {}", run_id(), about().group),
+        commits_blocked: false,
+        lost_gtid: None,
+        lost_transaction_count: None,
     }
 }

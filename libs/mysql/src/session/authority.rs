@@ -14,7 +14,7 @@ use crate::statement::{AUTHORITY_LOCK, Statement};
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// `ER_KILL_DENIED_ERROR`: the session belongs to an account that ours may not end.
-const KILL_DENIED: u16 = 1095;
+pub(super) const KILL_DENIED: u16 = 1095;
 
 impl MysqlSession {
     /// Takes the authority lock; another session that holds it is ended.

@@ -1,15 +1,18 @@
 //! One pinned session: how it begins, and how its statements are sent.
 //!
 //! ```text
-//! port ──► this, authority, applications, replication, semi_sync, copy ──► worker
+//! port ──► this, authority, applications, replication, semi_sync, settings, waits, empty_transactions, copy ──► worker
 //! ```
 
 mod applications;
 mod authority;
 mod copy;
+mod empty_transactions;
 mod port;
 mod replication;
 mod semi_sync;
+mod settings;
+mod waits;
 
 use std::time::Duration;
 
@@ -35,6 +38,8 @@ pub struct MysqlSession {
     requests: mpsc::Sender<Request>,
     /// When the last answer to an observation was here.
     seen_at: Option<Instant>,
+    /// The server's binary log filters, once they were read.
+    binlog_filters: Option<Vec<String>>,
 }
 
 impl MysqlSession {
@@ -106,6 +111,7 @@ impl MysqlSession {
             identity,
             requests,
             seen_at: None,
+            binlog_filters: None,
         })
     }
 

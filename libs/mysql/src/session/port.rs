@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
-    ApplicationSession, AuthorityTaken, BlockingSession, DatabaseError, DatabaseSession, GuardObservation,
-    ReplicationSource, ServerAddress, ServerObservation,
+    ApplicationSession, AuthorityTaken, BlockedApplier, BlockingSession, DatabaseError, DatabaseSession,
+    GuardObservation, ReplicationSource, ServerAddress, ServerObservation,
 };
 use bloodraven_types::ServerUuid;
+use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings};
 use bloodraven_types::observation::{ScheduledEvent, SemiSync, ServerExamination};
 use bloodraven_types::tls::ChannelTls;
 use tokio::time::Instant;
@@ -148,6 +150,42 @@ impl DatabaseSession for MysqlSession {
 
     async fn kill(&mut self, session: u64) -> Result<(), DatabaseError> {
         self.end(session).await
+    }
+
+    async fn kill_all(&mut self, sessions: &[ApplicationSession]) -> Result<Vec<u64>, DatabaseError> {
+        self.kill_batch(sessions).await
+    }
+
+    async fn settings(&mut self) -> Result<ServerSettings, DatabaseError> {
+        self.read_settings().await
+    }
+
+    async fn channel_settings(&mut self) -> Result<Vec<ChannelSettings>, DatabaseError> {
+        self.read_channel_settings().await
+    }
+
+    async fn commit_activity(&mut self) -> Result<CommitActivity, DatabaseError> {
+        self.read_commit_activity().await
+    }
+
+    async fn blocked_applier(&mut self) -> Result<Option<BlockedApplier>, DatabaseError> {
+        self.read_blocked_applier().await
+    }
+
+    async fn changes_no_data(&mut self, transactions: &GtidSet) -> Result<bool, DatabaseError> {
+        self.prove_no_data(transactions).await
+    }
+
+    async fn commit_empty(&mut self, transactions: &GtidSet) -> Result<(), DatabaseError> {
+        self.commit_empty_transactions(transactions).await
+    }
+
+    async fn start_event_scheduler(&mut self) -> Result<(), DatabaseError> {
+        self.change("SET GLOBAL event_scheduler = ON").await
+    }
+
+    async fn set_source_delay(&mut self, seconds: u64) -> Result<(), DatabaseError> {
+        self.delay(seconds).await
     }
 
     async fn fence_blockers(&mut self, longer_than: Duration) -> Result<Vec<BlockingSession>, DatabaseError> {

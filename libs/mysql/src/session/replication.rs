@@ -52,6 +52,11 @@ impl MysqlSession {
         self.change("START REPLICA IO_THREAD").await
     }
 
+    /// Sets `SOURCE_DELAY`; the applier must be stopped.
+    pub(super) async fn delay(&self, seconds: u64) -> Result<(), DatabaseError> {
+        self.change_channel(SourceChange::Delay(seconds)).await
+    }
+
     /// Applies what was received, without a delay when that is asked for.
     pub(super) async fn apply(&self, drop_delay: bool) -> Result<(), DatabaseError> {
         if drop_delay {

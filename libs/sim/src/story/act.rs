@@ -147,6 +147,7 @@ impl WorldState {
             source_gtid_set: None,
             lease: LeaseSight::Lapsed,
             detail: "a false report".to_owned(),
+            commits_blocked: false,
         };
         self.deliver(Body::Fact(about, Fact::PrimaryLost(lost)));
     }

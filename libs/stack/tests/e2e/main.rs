@@ -7,6 +7,7 @@ mod deployment;
 mod dry_run;
 mod emergency;
 mod ends;
+mod fleet;
 mod kill;
 mod lease;
 mod lies;

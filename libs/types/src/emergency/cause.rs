@@ -81,6 +81,7 @@ mod tests {
             source_gtid_set: None,
             lease: LeaseSight::Unknown,
             detail: String::new(),
+            commits_blocked: false,
         };
         let written = serde_json::to_value(&lost).unwrap();
         assert_eq!(

@@ -4,6 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{StopProof, cause};
+use crate::fact::NamedSession;
+use crate::fitness::SiteProblem;
 use crate::ids::{ServerUuid, SiteName};
 use crate::lease::{HolderIdentity, LeaseDuration, LeaseEpoch};
 use crate::time::{ConfigDuration, Timestamp};
@@ -26,6 +28,9 @@ pub struct PrimaryLost {
     /// What that server had committed itself when it was seen last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_gtid_set: Option<String>,
+    /// Whether the primary responds but its commits hang.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub commits_blocked: bool,
     /// What is known of its write lease. A read: evidence for the cooldown, never proof.
     pub lease: LeaseSight,
     /// What was seen, for people.
@@ -111,6 +116,12 @@ pub struct SurveyedSite {
     pub answer: SurveyAnswer,
     /// Whether its sidecar is bound to the new epoch.
     pub consent: Consent,
+    /// The problems that its settings show now; absent when they could not be read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problems: Option<Vec<SiteProblem>>,
+    /// Its `SOURCE_DELAY`, in seconds, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_delay_seconds: Option<u64>,
 }
 
 /// What a server says of itself, as far as a choice needs it.
@@ -182,6 +193,9 @@ pub struct RelayDrained {
     /// The server.
     #[serde(rename = "targetServerUUID")]
     pub target_server_uuid: ServerUuid,
+    /// The sessions that were killed because they blocked an applier.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub killed_sessions: Vec<NamedSession>,
 }
 
 /// The target cannot apply what it has received.
@@ -192,6 +206,9 @@ pub struct RelayNotDrained {
     pub detail: String,
     /// The transactions that a promotion would lose; empty when that is not known.
     pub missing: String,
+    /// Whether the target could continue, but another candidate may be promoted sooner.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub superseded: bool,
 }
 
 /// The target was not promoted, or that could not be proven.

@@ -281,6 +281,14 @@ pub struct ReplicationSpec {
     /// all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_only_max_lag_seconds: Option<u32>,
+    /// The most seconds of writes that an emergency failover may lose automatically. If the best candidate is further behind the lost
+    /// primary, the failover waits for `kubectl bloodraven choose`. By default there is no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_data_loss_seconds: Option<u32>,
+    /// How long commits may hang on the primary, in seconds, before an emergency failover moves the role to a site that can commit. The
+    /// default is 10, and 0 only reports the problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_commit_stall_seconds: Option<u32>,
 }
 
 impl Default for ReplicationSpec {
@@ -288,6 +296,8 @@ impl Default for ReplicationSpec {
         Self {
             max_lag_seconds: 300,
             read_only_max_lag_seconds: None,
+            max_data_loss_seconds: None,
+            max_commit_stall_seconds: None,
         }
     }
 }

@@ -7,6 +7,7 @@ use super::Group;
 use crate::annotation;
 use crate::cache::DragonflyStatus;
 use crate::emergency::EmergencyFailover;
+use crate::fitness::SiteProblem;
 use crate::ids::{Epoch, RunId, ServerUuid, SiteName};
 use crate::preflight::DryRun;
 use crate::reassert::Reassert;
@@ -100,9 +101,18 @@ pub struct SiteStatus {
     /// Whether both replication threads run.
     #[serde(default)]
     pub replicating: bool,
-    /// The replica's own estimate of its lag, in seconds.
+    /// The replica's lag in seconds: its own estimate, or the age of the oldest transaction that it has not received, if that is more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seconds_behind_source: Option<u64>,
+    /// The intended lag of a delayed replica (`SOURCE_DELAY`), in seconds.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub source_delay_seconds: u64,
+    /// `status.topologyGeneration` when the last successful probe began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topology_generation: Option<u64>,
+    /// The problems that keep the site from doing a job in the group, each with its fix.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<SiteProblem>,
     /// Whether readers are sent to it: read-only, both threads running, following the primary and not too far behind (PF-TOP-05).
     #[serde(default)]
     pub serves_reads: bool,
@@ -151,6 +161,10 @@ pub struct SiteStatus {
 pub struct SemiSyncStatus {
     /// Every site that may acknowledge.
     pub ackers: Vec<SiteName>,
+    /// The sites that cannot acknowledge, and whose earlier acknowledgements other sites cover. An emergency failover does not wait for
+    /// these. It counts every other PrimaryCandidate and DisasterRecovery site as a possible acknowledger.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub excluded: Vec<SiteName>,
     /// The primary whose commits were seen to wait; absent while that is not proven.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub in_force: Option<SemiSyncInForce>,

@@ -78,7 +78,7 @@ vocabulary!(
         CooldownActive,
         /// The durable failover record cannot be read.
         InvalidFailoverState,
-        /// The lease could not be read or revoked.
+        /// The lease could not be read or revoked, or does not exist.
         LeaseUnreachable,
         /// The lease is revoked and its recorded duration has not passed.
         LeaseNotEnded,
@@ -86,14 +86,15 @@ vocabulary!(
         NoCandidate,
         /// No candidate that answers has a sidecar that consents to the new epoch.
         ConsentMissing,
-        /// The candidates' histories have parted: each has transactions that another has not.
+        /// Every possible promotion loses data that an administrator has to accept: the candidates have diverged, lack data, or are further
+/// behind than `spec.replication.maxDataLossSeconds`.
         IncomparableCandidates,
         /// A site takes writes.
         SiteWritable,
         /// What a candidate has received cannot be applied, and would be lost.
         RelayNotApplied,
-        /// So many of the sites that acknowledge writes are silent that they may have some which no other site has
-        /// (`spec.durability: SemiSync`).
+        /// With `spec.durability: SemiSync`, unreachable sites may hold the only copy of acknowledged writes, or too few sites are left to
+/// acknowledge the commits of a new primary.
         AckersSilent,
         /// A set could not be parsed.
         InvalidGTID,
@@ -111,7 +112,7 @@ vocabulary!(
 vocabulary!(
     /// Why a site cannot be promoted in an emergency (`status.emergency.candidates[].reason`).
     Unpromotable {
-        /// Its role is not PrimaryCandidate.
+        /// Its role is not PrimaryCandidate, or a problem in `status.sites[].problems` keeps it from that role.
         Role,
         /// It does not answer.
         Silent,

@@ -51,7 +51,7 @@ fn a_question_is_answered_before_news() {
     let (_sender, group) = watch::channel(Arc::clone(&first));
     let (sender, news) = mpsc::channel(NEWS);
     while sender.capacity() > 0 {
-        let what = SiteChange::Guard(None);
+        let what = SiteChange::SemiSync(None);
         let piece = SiteUpdate {
             site: "iad".into(),
             what,
@@ -86,7 +86,7 @@ fn status_after(changes: [fn(&mut Server); 2], news: Option<SiteChange>) -> Vec<
         let spec = first.site(&site.into()).unwrap();
         for _ in 0..2 {
             let look = world.run(probe::detect(&ctx, spec, Duration::from_secs(1))).unwrap();
-            topology.looked(&spec.name, &look);
+            topology.looked(&spec.name, &look, 0);
         }
         let state = ConvergenceState::Converged;
         let reason = ConvergenceReason::DirectSource;
@@ -139,7 +139,7 @@ fn a_former_primary_proves_no_loss() {
         let ctx = topology.ctx.clone();
         for _ in 0..2 {
             let look = world.run(probe::detect(&ctx, site, Duration::from_secs(1))).unwrap();
-            topology.looked(&site.name, &look);
+            topology.looked(&site.name, &look, 0);
         }
     }
     let mut alone_by = |primary: &str, count: u64| {
@@ -217,7 +217,7 @@ fn what_stands_is_told() {
         let ctx = topology.ctx.clone();
         for _ in 0..2 {
             let look = world.run(probe::detect(&ctx, site, Duration::from_secs(1))).unwrap();
-            topology.looked(&site.name, &look);
+            topology.looked(&site.name, &look, 0);
         }
     }
     let purged = Converged {
@@ -286,12 +286,14 @@ fn a_replaced_primary_is_not_lost_a_second_time() {
                 .unwrap(),
         };
         for _ in 0..group.spec.failure_threshold {
-            topology.looked(&site.name, &look);
+            topology.looked(&site.name, &look, 0);
         }
     }
     let mut told_after = |group: &Group, seconds| {
         world.run(world.time.sleep(Duration::from_secs(seconds))).unwrap();
-        world.run(topology.losses.look(group, &topology.detectors)).unwrap();
+        world
+            .run(topology.losses.look(group, &topology.detectors, &topology.fitness))
+            .unwrap();
         world.journal().facts().len()
     };
     assert_eq!(told_after(&group, 30), 1);

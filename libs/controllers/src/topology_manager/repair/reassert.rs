@@ -107,10 +107,14 @@ async fn open<D: Database, S: GroupStore, C: Clock>(
         )));
     }
     let holder = HolderIdentity::new(named.site.clone(), server);
-    lease::give((&ctx.store, &ctx.clock), &group, lease, &holder)
+    let window = lease::give((&ctx.store, &ctx.clock), &group, lease, &holder)
         .await
         .map_err(Blocked::Other)?;
-    probe::still_holds(&ctx.clock, began).map_err(Blocked::Other)?;
+    if let Some(newer) = probe::refreshed(ctx, &group, &except, began).await {
+        answers.extend(newer);
+        rule::judge(&group, named, &answers)?;
+    }
+    window.check(&ctx.clock).map_err(Blocked::Other)?;
     tracing::warn!(group = %group.key, site = %named.site, by = ?named.by, "re-asserting fenced promoted primary");
     *sent = true;
     role::open_for_writes(&mut session, &group.spec).await?;

@@ -282,6 +282,7 @@ impl Holder {
     }
 
     fn learn(&mut self, now: MonotonicTime, lease: WriteLease) {
+        self.before_grant = lease.peers.is_none().then(|| self.shortest());
         if self.lease().is_none_or(|known| known.epoch != lease.epoch) {
             self.epoch_since = now;
         }

@@ -13,7 +13,7 @@
 //! whose lease cannot be renewed. A pause of up to one lease, and most of a second one, costs no more than itself.
 //!
 //! The sidecar's loop carries out each [`Action`], reports what became of it as an [`Input`], and calls at least every
-//! [`LOOK_EVERY`]. A request to the lease's store is answered, or reported as failed, within one `renew_every`.
+//! [`LOOK_EVERY`]. A request to the lease's store is answered, or reported as failed, within a second, or a few on a slow API server.
 
 mod fencing;
 mod lease;
@@ -101,6 +101,9 @@ pub struct Holder {
     next_round: MonotonicTime,
     /// The peers that the lease may name: those of every renewal since the last one whose answer came.
     recorded: BTreeSet<SiteName>,
+    /// While the lease is a grant that no renewal has followed: the duration that was known before it. The grant may have been extended for a
+    /// late opening, and that time is not the holder's to use.
+    before_grant: Option<LeaseDuration>,
 }
 
 impl Holder {
@@ -123,6 +126,7 @@ impl Holder {
             round_under_way: false,
             next_round: now,
             recorded: BTreeSet::new(),
+            before_grant: None,
         }
     }
 
@@ -234,9 +238,11 @@ impl Holder {
 
     /// What a grant that cannot be read holds for at least: only a holder shortens the duration.
     fn shortest(&self) -> LeaseDuration {
-        self.lease().map_or(self.settings.duration, |lease| {
-            lease.duration.min(self.settings.duration)
-        })
+        let recorded = self.lease().map(|lease| lease.duration);
+        recorded
+            .into_iter()
+            .chain(self.before_grant)
+            .fold(self.settings.duration, LeaseDuration::min)
     }
 
     fn looked(

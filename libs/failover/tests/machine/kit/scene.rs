@@ -121,6 +121,7 @@ pub(crate) fn loss(name: &str, cause: EmergencyCause, lease: LeaseSight) -> Prim
         source_gtid_set: None,
         lease,
         detail: format!("{name} does not answer within 1s"),
+        commits_blocked: false,
     }
 }
 
@@ -169,12 +170,14 @@ pub(crate) fn not_drained() -> Input {
     Input::NotDrained(RelayNotDrained {
         detail: "1062: duplicate entry".to_owned(),
         missing: gtids(IAD, "91-100"),
+        superseded: false,
     })
 }
 
 pub(crate) fn drained() -> Input {
     Input::Drained(RelayDrained {
         target_server_uuid: server(PDX),
+        killed_sessions: Vec::new(),
     })
 }
 

@@ -107,6 +107,8 @@ pub(crate) fn surveyed(name: &str, executed: &str, received: &str) -> SurveyedSi
             heard_source: true,
         },
         consent,
+        problems: None,
+        source_delay_seconds: None,
     }
 }
 

@@ -12,7 +12,7 @@ mod planned;
 mod power;
 mod publishers;
 mod rollback;
-mod scene;
+pub(crate) mod scene;
 mod semi_sync;
 mod sidecar;
 mod xa;

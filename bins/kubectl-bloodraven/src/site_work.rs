@@ -1,0 +1,148 @@
+//! `pause`, `resume` and `accept-data`: an administrator's work on one site.
+
+use std::collections::BTreeSet;
+
+use bloodraven_failover::{durability, fitness};
+use bloodraven_types::annotation::{ACCEPTED_DATA, PAUSED_SITES};
+use bloodraven_types::{Group, SiteName, SiteState};
+
+use crate::api::{Server, Written};
+use crate::args::OneSite;
+use crate::exit;
+
+/// How often the annotation is written when another writer changes the group in between.
+const ATTEMPTS: u32 = 10;
+
+/// The change to one annotation.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Change {
+    annotation: &'static str,
+    /// Empty removes the annotation.
+    value: String,
+    report: String,
+}
+
+/// Plans a change for a site, or says why it is refused.
+type Plan = fn(&Group, &SiteName) -> Result<Change, String>;
+
+/// Plans the change on the current object and writes it over exactly that version.
+pub(crate) async fn run(server: &Server, options: &OneSite, plan: Plan) -> anyhow::Result<u8> {
+    let site = SiteName::new(&options.site);
+    for _ in 0..ATTEMPTS {
+        let group = server.group(&options.group).await?;
+        let change = match plan(&group, &site) {
+            Ok(change) => change,
+            Err(problem) => {
+                eprintln!("nothing was changed: {problem}");
+                return Ok(exit::NOT_STARTED);
+            }
+        };
+        let value = Some(change.value.as_str()).filter(|value| !value.is_empty());
+        if server.annotate(&group, change.annotation, value).await? == Written::Done {
+            println!("{}", change.report);
+            return Ok(exit::SUCCESS);
+        }
+    }
+    eprintln!("the group kept changing; nothing was changed");
+    Ok(exit::UNAVAILABLE)
+}
+
+/// Pauses a replica.
+pub(crate) fn pause(group: &Group, site: &SiteName) -> Result<Change, String> {
+    let name = &group.key.name;
+    check_exists(group, site)?;
+    if group.status.active_site.as_ref() == Some(site) {
+        return Err(format!(
+            "{site} is the primary; first move the role: kubectl bloodraven promote {name} SITE"
+        ));
+    }
+    if would_block_commits(group, site) {
+        return Err(format!(
+            "without {site} too few sites would acknowledge commits (spec.semiSync.waitCount is {}); repair another site, or {}",
+            group.spec.semi_sync.wait_count,
+            durability::async_advice(group)
+        ));
+    }
+    let mut paused = fitness::annotations::paused_sites(group);
+    paused.insert(site.as_str());
+    let report = format!(
+        "{site} is paused: it is not repaired, promoted or read from. To end that: kubectl bloodraven resume {name} {site}"
+    );
+    Ok(pause_change(paused, report))
+}
+
+/// Ends a pause. This also removes the name of a site that has left the group.
+pub(crate) fn resume(group: &Group, site: &SiteName) -> Result<Change, String> {
+    let mut paused = fitness::annotations::paused_sites(group);
+    let report = if fitness::is_paused(group, site) {
+        format!("{site} is resumed: its replication is started, unless it has an UNTIL condition")
+    } else {
+        check_exists(group, site)?;
+        format!("{site} is not paused")
+    };
+    paused.retain(|name| !name.eq_ignore_ascii_case(site.as_str()));
+    Ok(pause_change(paused, report))
+}
+
+/// Accepts the data of a site despite the problems that the status shows now. Later problems are not covered.
+pub(crate) fn accept_data(group: &Group, site: &SiteName) -> Result<Change, String> {
+    check_exists(group, site)?;
+    let problems = fitness::recorded(group, site);
+    let remembered: Vec<_> = problems
+        .iter()
+        .filter(|problem| fitness::is_remembered(problem))
+        .collect();
+    let Some(latest) = remembered.iter().filter_map(|problem| problem.since).max() else {
+        return Err(format!(
+            "{site} has no problem that accepting its data would end; a setting that skips changes has to be removed first. See: kubectl \
+             bloodraven status {}",
+            group.key.name
+        ));
+    };
+    let mut accepted = fitness::annotations::accepted_data(group);
+    accepted.insert(site.as_str(), latest);
+    let entries: Vec<String> = accepted.iter().map(|(site, time)| format!("{site}={time}")).collect();
+    let codes: Vec<&str> = remembered.iter().map(|problem| problem.code.as_str()).collect();
+    Ok(Change {
+        annotation: ACCEPTED_DATA,
+        value: entries.join(","),
+        report: format!(
+            "the data of {site} is accepted despite {}; a failover to it loses any rows that it lacks",
+            codes.join(", ")
+        ),
+    })
+}
+
+fn pause_change(paused: BTreeSet<&str>, report: String) -> Change {
+    Change {
+        annotation: PAUSED_SITES,
+        value: paused.into_iter().collect::<Vec<_>>().join(","),
+        report,
+    }
+}
+
+fn check_exists(group: &Group, site: &SiteName) -> Result<(), String> {
+    let names: Vec<&str> = group.spec.sites.iter().map(|site| site.name.as_str()).collect();
+    group
+        .site(site)
+        .map(drop)
+        .ok_or_else(|| format!("{} has no site {site}; it has {}", group.key, names.join(", ")))
+}
+
+/// Whether the site is one of the last that acknowledge the primary's commits.
+fn would_block_commits(group: &Group, site: &SiteName) -> bool {
+    let acknowledges = |name: &SiteName| {
+        group
+            .site(name)
+            .is_some_and(|site| durability::is_acker(&group.spec, site))
+            && !fitness::is_paused(group, name)
+            && fitness::status_of(group, name)
+                .is_some_and(|status| status.state == SiteState::ReadOnly && status.replicating)
+    };
+    let others = group
+        .spec
+        .sites
+        .iter()
+        .filter(|other| other.name != *site && acknowledges(&other.name));
+    acknowledges(site) && others.count() < group.spec.semi_sync.wait_count as usize
+}

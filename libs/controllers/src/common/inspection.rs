@@ -1,0 +1,59 @@
+//! Reads what the fitness assessment needs from the servers.
+
+use std::time::Duration;
+
+use bloodraven_failover::fitness::Inspection;
+use bloodraven_failover::fitness::settings::Settings;
+use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_types::Group;
+use bloodraven_types::group::SiteSpec;
+use bloodraven_types::inspection::{CommitWait, ServerSettings};
+
+use crate::common::step_context::StepContext;
+use crate::common::time::timeout;
+
+/// The commits and the settings of one site.
+pub(crate) async fn inspect<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    site: &SiteSpec,
+) -> Result<Inspection, DatabaseError> {
+    let mut session = ctx.sessions.take(&ServerAddress::administrative(site)).await?;
+    let commits = session.commit_activity().await?;
+    // Behind a commit that hangs on a full disk, reading the settings would hang too, and leave one unkillable session per probe.
+    let hangs = commits
+        .waiting
+        .as_ref()
+        .is_some_and(|commit| commit.cause == CommitWait::Storage);
+    let settings = if hangs {
+        None
+    } else {
+        Some(settings(&mut session, group).await?)
+    };
+    ctx.sessions.put(session);
+    Ok(Inspection { commits, settings })
+}
+
+/// The settings of these sites, read in parallel. A site whose settings cannot be read within `limit` is left out.
+pub(crate) async fn settings_of<'a, D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    sites: impl Iterator<Item = &'a SiteSpec>,
+    limit: Duration,
+) -> Settings {
+    let reads: Vec<_> = sites
+        .map(|site| async move {
+            let inspection = timeout(&ctx.clock, limit, inspect(ctx, group, site)).await?;
+            Some((site.name.clone(), inspection.ok()?.settings?))
+        })
+        .collect();
+    futures::future::join_all(reads).await.into_iter().flatten().collect()
+}
+
+async fn settings(session: &mut impl DatabaseSession, group: &Group) -> Result<ServerSettings, DatabaseError> {
+    let mut settings = session.settings().await?;
+    if group.spec.write_lease.enabled {
+        settings.guard = Some(session.guard().await?);
+    }
+    Ok(settings)
+}

@@ -1,0 +1,65 @@
+//! Kills the sessions that block a replication applier during an emergency failover, such as a dump that holds table locks.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bloodraven_ports::{Clock, DatabaseError, DatabaseSession};
+use bloodraven_types::SiteName;
+use bloodraven_types::fact::NamedSession;
+
+/// The appliers that were seen to wait, and the sessions that were killed for them.
+#[derive(Default)]
+pub(super) struct ApplierLocks {
+    /// Since when each site's applier waits, monotonic.
+    waiting_since: BTreeMap<SiteName, Duration>,
+    killed: Vec<NamedSession>,
+}
+
+impl ApplierLocks {
+    pub(super) fn killed(&self) -> Vec<NamedSession> {
+        self.killed.clone()
+    }
+
+    /// Kills the sessions that have blocked the applier for `grace`. They are readers, so nothing is lost. If only sessions are left that the
+    /// controllers' account may not kill, returns the message for the administrator.
+    pub(super) async fn clear(
+        &mut self,
+        session: &mut impl DatabaseSession,
+        clock: &impl Clock,
+        grace: Duration,
+    ) -> Result<Option<String>, DatabaseError> {
+        let site = session.address().site.clone();
+        let Some(blocked) = session.blocked_applier().await? else {
+            self.waiting_since.remove(&site);
+            return Ok(None);
+        };
+        let now = clock.monotonic();
+        if now.saturating_sub(*self.waiting_since.entry(site.clone()).or_insert(now)) < grace {
+            return Ok(None);
+        }
+        let denied = session.kill_all(&blocked.sessions).await?;
+        let (protected, killed): (Vec<_>, Vec<_>) =
+            blocked.sessions.iter().partition(|holder| denied.contains(&holder.id));
+        if let (Some(first), true) = (protected.first(), killed.is_empty()) {
+            let kills: Vec<String> = protected.iter().map(|holder| format!("KILL {}", holder.id)).collect();
+            return Ok(Some(format!(
+                "the applier of \"{site}\" is in the state {:?}, and the controllers' account may not kill session {} of {} (SYSTEM_USER); run there: {}",
+                blocked.state,
+                first.id,
+                first.user,
+                kills.join("; ")
+            )));
+        }
+        for holder in killed {
+            if self.killed.iter().all(|known| known.id != holder.id) {
+                tracing::warn!(%site, session = holder.id, user = holder.user, state = blocked.state, "killed a session that blocked the replication applier");
+                self.killed.push(NamedSession {
+                    id: holder.id,
+                    user: holder.user.clone(),
+                    what: format!("on \"{site}\", from {}", holder.host),
+                });
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,107 @@
+//! Divergence that needs no reclone: errant transactions that change no data, and unacknowledged ones in a delayed replica's relay log.
+
+use std::time::Duration;
+
+use bloodraven_failover::{durability, recovery};
+use bloodraven_gtid::GtidSet;
+use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_types::group::SiteSpec;
+use bloodraven_types::{Group, ServerUuid, SiteName};
+
+use super::judge::set;
+use crate::common::step_context::StepContext;
+
+/// How long an empty transaction is given to reach the binary log before the one that releases it is committed, and how often that is tried.
+const RELEASE_INTERVAL: Duration = Duration::from_millis(50);
+const RELEASE_ATTEMPTS: usize = 5;
+
+/// The part of a replica's divergence that it has executed, if all of the divergence is harmless.
+pub(super) async fn harmless<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    session: &mut D::Session,
+    divergent: &GtidSet,
+) -> Result<Option<GtidSet>, DatabaseError> {
+    let site = session.address().site.clone();
+    let (server, executed) = session.executed().await?;
+    let errant = divergent.intersect(&set(&site, &executed)?);
+    let unapplied = divergent.subtract(&errant);
+    let is_harmless = (unapplied.is_empty() || recovery::may_discard_received(group, &site, &unapplied))
+        && (errant.is_empty() || ctx.errant.change_no_data(session, server, &errant).await?);
+    Ok(is_harmless.then_some(errant))
+}
+
+/// Commits empty transactions with these GTIDs on the primary, so that they are no longer errant.
+pub(super) async fn reconcile<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    primary: &SiteSpec,
+    replica: &SiteName,
+    errant: &GtidSet,
+) -> Result<(), DatabaseError> {
+    let address = ServerAddress::administrative(primary);
+    let mut session = ctx.sessions.checked(&address).await?;
+    let semi_sync = session.semi_sync().await?.source.filter(|source| source.enabled);
+    let seen = session.observe().await?;
+    // `super_read_only` does not stop an empty transaction.
+    if !seen.serves_writes() || semi_sync.is_some_and(|source| source.clients < source.wait_for) {
+        ctx.sessions.put(session);
+        return Ok(());
+    }
+    let committed = if semi_sync.is_some_and(|source| source.clients == source.wait_for) {
+        // The replica is not sent a GTID that it has, so it does not acknowledge it. Only a later commit ends that wait.
+        let Some(first) = first_gtid(errant) else { return Ok(()) };
+        let mut other = ctx.sessions.checked(&address).await?;
+        let (committed, released) = futures::join!(
+            session.commit_empty(&first),
+            release(&mut other, &ctx.clock, seen.server_uuid, &first)
+        );
+        committed.and(released)?;
+        ctx.sessions.put(other);
+        first
+    } else {
+        session.commit_empty(errant).await?;
+        errant.clone()
+    };
+    tracing::info!(group = %group.key, site = %replica, gtids = %committed, "committed empty transactions for errant transactions that change no data");
+    ctx.sessions.put(session);
+    Ok(())
+}
+
+/// Commits an empty transaction of the primary's own after `waiting`, unless an application's commit has released that already.
+async fn release(
+    session: &mut impl DatabaseSession,
+    clock: &impl Clock,
+    primary: ServerUuid,
+    waiting: &GtidSet,
+) -> Result<(), DatabaseError> {
+    for _ in 0..RELEASE_ATTEMPTS {
+        clock.sleep(RELEASE_INTERVAL).await;
+        let activity = session.commit_activity().await?;
+        if activity
+            .gtid_executed
+            .parse::<GtidSet>()
+            .is_ok_and(|executed| executed.contains(waiting))
+        {
+            break;
+        }
+        if let Some(next) = durability::next_gtid(primary, &activity) {
+            session.commit_empty(&next).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The first GTID of a set, which reads `uuid[:tag]:first[-last]…`.
+fn first_gtid(set: &GtidSet) -> Option<GtidSet> {
+    let text = set.to_string();
+    let mut parts = text.split(',').next()?.split(':');
+    let (uuid, second) = (parts.next()?, parts.next()?);
+    let is_tag = !second.starts_with(|c: char| c.is_ascii_digit());
+    let (tag, interval) = if is_tag {
+        (format!("{second}:"), parts.next()?)
+    } else {
+        (String::new(), second)
+    };
+    format!("{uuid}:{tag}{}", interval.split('-').next()?).parse().ok()
+}

@@ -1,0 +1,184 @@
+//! The problems of one site that outlast their cause. They are kept in the status, so a new topology manager continues with them.
+
+use std::time::Duration;
+
+use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Source, Target};
+use bloodraven_types::fitness::SiteProblem;
+use bloodraven_types::words::ReclonePhase;
+use bloodraven_types::{Group, SiteName, Timestamp};
+
+use super::settings::skips_changes;
+use super::{annotations, code, has, is_remembered};
+
+/// What is remembered of one site.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Memory {
+    /// Settings that skip changes, and the problems for which [`is_remembered`] holds.
+    pub(super) problems: Vec<SiteProblem>,
+    /// How many transactions the server had executed when its settings were last read; 0 if they never were.
+    inspected_count: u64,
+}
+
+/// The site that a call is about, and the time.
+#[derive(Clone, Copy)]
+pub(super) struct Subject<'a> {
+    pub(super) group: &'a Group,
+    pub(super) site: &'a SiteName,
+    pub(super) now: Timestamp,
+}
+
+impl Memory {
+    pub(super) fn from_status(recorded: &[SiteProblem]) -> Self {
+        let kept = recorded
+            .iter()
+            .filter(|problem| is_remembered(problem) || skips_changes(problem));
+        Self {
+            problems: kept.cloned().collect(),
+            inspected_count: 0,
+        }
+    }
+
+    /// Takes in the problems that the settings show, on a server that has executed `count` transactions.
+    pub(super) fn inspected(&mut self, subject: Subject<'_>, live: &[SiteProblem], count: u64, is_writable: bool) {
+        let (settings, remembered): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.problems).into_iter().partition(skips_changes);
+        self.problems = remembered;
+        for removed in settings.iter().filter(|before| !has(live, &before.code)) {
+            if removed.transaction_count.is_some_and(|before| before != count) {
+                self.remember(subject, data_may_differ(subject, removed), removed.since);
+            }
+        }
+        for problem in live.iter().filter(|problem| skips_changes(problem)) {
+            let before = settings.iter().find(|before| before.code == problem.code);
+            let mut problem = problem.clone().first_seen(
+                before
+                    .and_then(|before| before.since)
+                    .unwrap_or_else(|| subject.after_reset()),
+            );
+            // A primary applies nothing, so its replication filters have no effect until it is a replica.
+            let has_effect = !is_writable || problem.code == code::BINLOG_FILTER;
+            let count_before = before
+                .and_then(|before| before.transaction_count)
+                .unwrap_or(self.inspected_count);
+            problem.transaction_count = has_effect.then_some(count_before);
+            self.problems.push(problem);
+        }
+        self.inspected_count = count;
+    }
+
+    /// Records that the server's own history shrank. A writable server is the reference for the data, so its replicas carry the problem.
+    pub(super) fn history_shrank(&mut self, subject: Subject<'_>, is_writable: bool) {
+        let cause = "its gtid_executed lost transactions (RESET BINARY LOGS AND GTIDS, or a restored snapshot)";
+        let problem = if is_writable {
+            let message = format!(
+                "{cause}, and it now uses their GTIDs for other transactions; its replicas have to be recloned"
+            );
+            SiteProblem::new(code::HISTORY_SHRANK, &[], message)
+        } else {
+            let message = format!("{cause}, so the set may not describe its data; {}", subject.fix());
+            SiteProblem::new(code::HISTORY_SHRANK, &[Target, Acknowledger, Donor], message)
+        };
+        self.remember(subject, problem, None);
+    }
+
+    /// Records that the primary uses GTIDs a second time which this site may have executed.
+    pub(super) fn source_history_shrank(&mut self, subject: Subject<'_>, primary: &SiteName) {
+        let message = format!(
+            "the history of primary \"{primary}\" shrank, so this site would skip the transactions that reuse its GTIDs. It may hold the only \
+             copy of what \"{primary}\" lost: save that first; {}",
+            subject.fix()
+        );
+        let problem = SiteProblem::new(
+            code::SOURCE_HISTORY_SHRANK,
+            &[Target, Replica, Acknowledger, Donor],
+            message,
+        );
+        self.remember(subject, problem, None);
+    }
+
+    /// The site was promoted, so its data is the group's. Only changes that its replicas never received remain a problem.
+    pub(super) fn became_primary(&mut self) {
+        self.problems
+            .retain(|problem| !is_remembered(problem) || problem.unfit_for.is_empty() || problem.prevents(Source));
+    }
+
+    /// Forgets the problems that a reclone or an administrator has ended.
+    pub(super) fn expire(&mut self, subject: Subject<'_>) {
+        let (recloned, accepted) = (subject.recloned(), subject.accepted());
+        self.problems.retain(|problem| {
+            let is_before =
+                |time: Option<Timestamp>| problem.since.zip(time).is_some_and(|(since, time)| since <= time);
+            !(is_before(recloned) || is_remembered(problem) && is_before(accepted))
+        });
+    }
+
+    fn remember(&mut self, subject: Subject<'_>, problem: SiteProblem, since: Option<Timestamp>) {
+        let is_known = |known: &SiteProblem| known.code == problem.code && known.unfit_for == problem.unfit_for;
+        if !self.problems.iter().any(is_known) {
+            let is_current = |since: &Timestamp| subject.accepted().is_none_or(|accepted| *since > accepted);
+            self.problems
+                .push(problem.first_seen(since.filter(is_current).unwrap_or_else(|| subject.after_reset())));
+        }
+    }
+}
+
+impl Subject<'_> {
+    /// When the site's latest reclone began, once its data has been replaced.
+    fn recloned(self) -> Option<Timestamp> {
+        let reclone = self
+            .group
+            .status
+            .reclone
+            .as_deref()
+            .filter(|reclone| reclone.site == *self.site)?;
+        matches!(reclone.phase, ReclonePhase::Rejoining | ReclonePhase::Succeeded).then_some(reclone.start_time)
+    }
+
+    fn accepted(self) -> Option<Timestamp> {
+        annotations::accepted_data(self.group).get(self.site.as_str()).copied()
+    }
+
+    /// The time for a new problem: later than the last reclone or acceptance, whatever the clocks say, so that neither ends it.
+    fn after_reset(self) -> Timestamp {
+        let resets = self.recloned().into_iter().chain(self.accepted());
+        resets
+            .map(|time| time.after(Duration::from_secs(1)))
+            .fold(self.now, Timestamp::max)
+    }
+
+    fn accept_command(self) -> String {
+        format!("kubectl bloodraven accept-data {} {}", self.group.key.name, self.site)
+    }
+
+    fn fix(self) -> String {
+        format!(
+            "replace its data: kubectl bloodraven reclone {} {} --cold; or, after comparing it with the primary's: {}",
+            self.group.key.name,
+            self.site,
+            self.accept_command()
+        )
+    }
+}
+
+fn data_may_differ(subject: Subject<'_>, removed: &SiteProblem) -> SiteProblem {
+    let jobs: Vec<SiteJob> = removed
+        .unfit_for
+        .iter()
+        .copied()
+        .filter(|job| *job != Replica)
+        .collect();
+    let message = if removed.prevents(Source) {
+        format!(
+            "it committed transactions while a setting kept changes out of its binary log, so its replicas may lack them; reclone the replicas \
+             or compare their data, then run: {}",
+            subject.accept_command()
+        )
+    } else {
+        format!(
+            "it applied transactions while a setting skipped changes ({}), so it may lack rows; {}",
+            removed.code,
+            subject.fix()
+        )
+    };
+    SiteProblem::new(code::DATA_MAY_DIFFER, &jobs, message)
+}

@@ -1,0 +1,127 @@
+//! One assessment of each site's fitness for each job that it can have.
+//!
+//! ```text
+//! settings of a server ──► settings::assess ─┐
+//! probes over time ──────► Tracker ──────────┴─► status.sites[].problems ─► conditions, doctor, acknowledgers, clone donors
+//! settings read just now + the recorded problems ─► merged ─► admission, dry run, the choice of an emergency failover
+//! ```
+//!
+//! Equal GTID sets mean equal data only if no server skips, rewrites or hides changes. A filtered transaction still gets its GTID, and a
+//! server that was reset uses its GTIDs a second time. Removing the cause does not bring the rows back, so such a problem is remembered until
+//! the site is recloned or an administrator accepts its data.
+
+pub mod annotations;
+mod memory;
+pub mod planned;
+mod receive_lag;
+pub mod settings;
+mod stall;
+mod tracker;
+
+use bloodraven_types::fitness::{SiteJob, SiteProblem};
+use bloodraven_types::group::{SiteSpec, SiteStatus};
+use bloodraven_types::{Group, SiteName};
+
+pub use annotations::is_paused;
+pub use stall::Stall;
+pub use tracker::{Inspection, Tracker};
+
+/// The values of `status.sites[].problems[].code`.
+pub mod code {
+    /// A replication filter or `IGNORE_SERVER_IDS` skips or rewrites changes.
+    pub const REPLICATION_FILTER: &str = "ReplicationFilter";
+    /// The applier skips transactions or errors, or truncates values.
+    pub const APPLIER_SKIPS_CHANGES: &str = "ApplierSkipsChanges";
+    /// Some changes are not written to the binary log.
+    pub const BINLOG_FILTER: &str = "BinlogFilter";
+    /// Replicas cannot rely on the binary log.
+    pub const BINLOG_UNUSABLE: &str = "BinlogUnusable";
+    /// A channel that a failover cannot move.
+    pub const UNSUPPORTED_CHANNEL: &str = "UnsupportedChannel";
+    /// The replication credentials cannot be configured.
+    pub const UNUSABLE_CREDENTIALS: &str = "UnusableCredentials";
+    /// A setting conflicts with that of another site.
+    pub const SETTINGS_CONFLICT: &str = "SettingsConflict";
+    /// A semi-sync plugin is not loaded.
+    pub const SEMI_SYNC_PLUGIN_MISSING: &str = "SemiSyncPluginMissing";
+    /// Other replicas have channel options that this one lacks.
+    pub const CHANNEL_OPTIONS_MISSING: &str = "ChannelOptionsMissing";
+    /// The event scheduler is off, and can be started.
+    pub const EVENT_SCHEDULER_OFF: &str = "EventSchedulerOff";
+    /// The guard does not run, or could not run.
+    pub const GUARD_NOT_RUNNING: &str = "GuardNotRunning";
+    /// The applier was started with an `UNTIL` condition.
+    pub const UNTIL_CONDITION: &str = "UntilCondition";
+    /// An administrator has paused the site.
+    pub const PAUSED: &str = "Paused";
+    /// A setting that skipped changes is gone, but the data may still lack them.
+    pub const DATA_MAY_DIFFER: &str = "DataMayDiffer";
+    /// The server's own `gtid_executed` lost transactions.
+    pub const HISTORY_SHRANK: &str = "HistoryShrank";
+    /// The primary's history shrank, so equal GTIDs no longer name equal transactions.
+    pub const SOURCE_HISTORY_SHRANK: &str = "SourceHistoryShrank";
+    /// Commits hang.
+    pub const COMMITS_BLOCKED: &str = "CommitsBlocked";
+    /// The replica receives nothing although the primary commits.
+    pub const RECEIVER_STALLED: &str = "ReceiverStalled";
+    /// The replica is further behind than `spec.replication.maxDataLossSeconds`.
+    pub const STALE: &str = "Stale";
+}
+
+/// The status of a site.
+pub fn status_of<'a>(group: &'a Group, site: &SiteName) -> Option<&'a SiteStatus> {
+    group.status.sites.iter().find(|status| status.name == site.as_str())
+}
+
+/// The problems of a site. `live` are those that its settings showed just now, if they were read. They replace the recorded ones, except for
+/// those that one probe cannot rule out.
+pub fn merged(group: &Group, site: &SiteName, live: Option<&[SiteProblem]>) -> Vec<SiteProblem> {
+    let recorded = status_of(group, site).into_iter().flat_map(|status| &status.problems);
+    let still_holds = |problem: &&SiteProblem| {
+        problem.code != code::PAUSED && live.is_none_or(|live| problem.since.is_some() && !has(live, &problem.code))
+    };
+    // The annotation takes effect before the status shows it.
+    let paused = annotations::pause_problem(group, site);
+    let known = live.into_iter().flatten().chain(recorded.filter(still_holds));
+    paused.into_iter().chain(known.cloned()).collect()
+}
+
+/// The recorded problems of a site.
+pub fn recorded(group: &Group, site: &SiteName) -> Vec<SiteProblem> {
+    merged(group, site, None)
+}
+
+/// The first problem that rules out the job.
+pub fn obstacle(problems: &[SiteProblem], job: SiteJob) -> Option<&SiteProblem> {
+    problems.iter().find(|problem| problem.prevents(job))
+}
+
+/// Whether no recorded problem rules out the job.
+pub fn is_fit(group: &Group, site: &SiteName, job: SiteJob) -> bool {
+    obstacle(&recorded(group, site), job).is_none()
+}
+
+/// The problem with this code.
+pub fn find<'a>(problems: &'a [SiteProblem], code: &str) -> Option<&'a SiteProblem> {
+    problems.iter().find(|problem| problem.code == code)
+}
+
+/// Whether one of the problems has this code.
+pub fn has(problems: &[SiteProblem], code: &str) -> bool {
+    find(problems, code).is_some()
+}
+
+/// Whether an administrator is working on the site, so that automation must not start or re-point its replication.
+pub fn is_left_alone(problems: &[SiteProblem]) -> bool {
+    has(problems, code::PAUSED) || has(problems, code::UNTIL_CONDITION)
+}
+
+/// Whether a planned failover needs the site to respond.
+pub fn must_respond(group: &Group, site: &SiteSpec) -> bool {
+    site.role.must_answer() && !is_paused(group, &site.name)
+}
+
+/// Whether only a reclone or an administrator's acceptance ends the problem.
+pub fn is_remembered(problem: &SiteProblem) -> bool {
+    [code::DATA_MAY_DIFFER, code::HISTORY_SHRANK, code::SOURCE_HISTORY_SHRANK].contains(&problem.code.as_str())
+}

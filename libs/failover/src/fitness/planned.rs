@@ -1,0 +1,129 @@
+//! What the assessment means for one planned failover. Admission, the dry run and `doctor` show the same findings.
+
+use bloodraven_gtid::GtidSet;
+use bloodraven_types::fitness::{SiteJob, SiteProblem};
+use bloodraven_types::group::SiteSpec;
+use bloodraven_types::preflight::Finding;
+use bloodraven_types::words::Check;
+use bloodraven_types::{Group, SiteName};
+
+use super::settings::{Settings, assess, options_statement};
+use super::{annotations, code, is_left_alone, merged, obstacle};
+use crate::answers::{Answers, answered};
+use crate::durability;
+
+/// The findings for a failover from `source` to `target`, given the settings that were read just now.
+pub fn findings(group: &Group, source: &SiteName, target: &SiteName, settings: &Settings) -> Vec<Finding> {
+    let mut found = Vec::new();
+    let mut acknowledgers = 0;
+    for site in group.spec.sites.iter().filter(|site| site.role.must_answer()) {
+        let live = settings
+            .contains_key(&site.name)
+            .then(|| assess(group, site, settings, Some(source)));
+        let problems = merged(group, &site.name, live.as_deref());
+        let jobs: &[SiteJob] = if site.name == *source {
+            &[SiteJob::Source, SiteJob::Replica]
+        } else if site.name == *target {
+            &[SiteJob::Target, SiteJob::Replica]
+        } else if is_left_alone(&problems) {
+            continue;
+        } else {
+            &[SiteJob::Replica]
+        };
+        acknowledgers += u32::from(site.name != *target && obstacle(&problems, SiteJob::Acknowledger).is_none());
+        let is_required = site.name == *source || site.name == *target;
+        if is_required && live.is_none() {
+            let detail = "its replication settings cannot be read; check that commits do not hang there, and that the controllers' account \
+                          has SELECT on performance_schema";
+            found.push(Finding::blocks(Check::PrivilegeMissing, detail).at(&site.name));
+        }
+        found.extend(
+            problems
+                .iter()
+                .filter_map(|problem| finding(group, site, problem, jobs, is_required)),
+        );
+    }
+    let is_blocked = crate::preflight::waiting(&found).is_some();
+    if let Some(wait_count) = durability::wait_count(&group.spec).filter(|count| acknowledgers < *count && !is_blocked)
+    {
+        let detail = format!(
+            "only {acknowledgers} sites could acknowledge the commits of \"{target}\", and spec.semiSync.waitCount is {wait_count}; resume \
+             or repair a site"
+        );
+        found.push(Finding::blocks(Check::SemiSyncAckMissing, detail));
+    }
+    found.extend(lost_options(source, target, settings));
+    found
+}
+
+/// The existing check that is closest to a problem. `Check` cannot grow while the previous release has to read it.
+fn check_of(problem: &SiteProblem) -> Check {
+    match problem.code.as_str() {
+        code::BINLOG_FILTER | code::BINLOG_UNUSABLE => Check::BinaryLogUnusable,
+        code::UNUSABLE_CREDENTIALS => Check::ReplicationLoginFails,
+        code::DATA_MAY_DIFFER | code::HISTORY_SHRANK | code::SOURCE_HISTORY_SHRANK => Check::FollowersNeedReclone,
+        _ => Check::Claim,
+    }
+}
+
+fn finding(
+    group: &Group,
+    site: &SiteSpec,
+    problem: &SiteProblem,
+    jobs: &[SiteJob],
+    is_required: bool,
+) -> Option<Finding> {
+    // A pause does not keep the primary from handing its role over.
+    if problem.code == code::PAUSED && jobs.contains(&SiteJob::Source) {
+        return None;
+    }
+    let detail = problem.message.clone();
+    let finding = if jobs.iter().any(|job| problem.prevents(*job)) {
+        let advice = (!is_required).then(|| format!("; {}", annotations::pause_advice(group, &site.name)));
+        Finding::blocks(check_of(problem), detail + &advice.unwrap_or_default())
+    } else if problem.unfit_for.is_empty() {
+        return None;
+    } else {
+        Finding::warns(Check::Claim, detail)
+    };
+    Some(Finding {
+        code: Some(problem.code.clone()),
+        ..finding.at(&site.name)
+    })
+}
+
+fn lost_options(source: &SiteName, target: &SiteName, settings: &Settings) -> Option<Finding> {
+    let options = &settings.get(target)?.channels.first()?.options;
+    (!options.is_empty()).then(|| {
+        let detail = format!(
+            "it will replicate without the channel options that \"{target}\" has now; after the failover run there: {}",
+            options_statement(options)
+        );
+        Finding {
+            code: Some(code::CHANNEL_OPTIONS_MISSING.to_owned()),
+            ..Finding::warns(Check::Claim, detail).at(source)
+        }
+    })
+}
+
+/// The target's errant transactions. The gate would refuse such a target, but only after the source was fenced.
+pub fn errant_target(group: &Group, source: &SiteName, target: &SiteName, answers: &Answers) -> Option<Finding> {
+    let (on_source, on_target) = (answered(answers, source)?, answered(answers, target)?);
+    let errant = on_target
+        .gtid_executed
+        .parse::<GtidSet>()
+        .ok()?
+        .subtract(&on_source.gtid_executed.parse().ok()?);
+    // The two sets were read at different moments, so the target may be ahead by the source's own latest transactions.
+    let errant = errant.without(on_source.server_uuid.as_uuid());
+    (!errant.is_empty() && on_source.channels.is_empty()).then(|| {
+        let uuid = errant.uuids().next().unwrap_or_default();
+        let detail = format!(
+            "it has {} errant transactions that \"{source}\" lacks; those that change no data are reconciled automatically, others need: \
+             kubectl bloodraven reclone {} {target} --gtid-prefix {uuid}",
+            errant.count(),
+            group.key.name
+        );
+        Finding::blocks(Check::FollowersNeedReclone, detail).at(target)
+    })
+}

@@ -1,0 +1,105 @@
+//! Detects commits that hang on a server which still responds.
+//!
+//! No heartbeat row is written: one that did not replicate would make every lost primary diverge. Instead a stall is a commit that waits
+//! at successive probes while `gtid_executed` stays the same, or a primary with too few acknowledging replicas for any commit to return.
+
+use std::time::Duration;
+
+use bloodraven_types::fitness::{SiteJob, SiteProblem};
+use bloodraven_types::inspection::{CommitActivity, CommitWait};
+use bloodraven_types::{Group, Timestamp};
+
+use super::code;
+
+/// A stall on the primary is reported after this long.
+const REPORT_AFTER: Duration = Duration::from_secs(2);
+/// A replica is ruled out later, since that can make an emergency failover wait.
+const REPORT_ON_REPLICA_AFTER: Duration = Duration::from_secs(10);
+/// The default of `spec.replication.maxCommitStallSeconds`.
+const DEFAULT_LIMIT_SECONDS: u32 = 10;
+/// Writing a large transaction to the binary log blocks all other commits. It gets one more second for each this many rows.
+const ROWS_PER_SECOND: u64 = 10_000;
+
+/// Commits that hang.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stall {
+    /// What the commits wait for.
+    pub cause: CommitWait,
+    executed: String,
+    since: Duration,
+    seen: Duration,
+    first_seen: Timestamp,
+    allowance: Duration,
+}
+
+impl Stall {
+    /// The stall after this probe, given the one before it.
+    pub(super) fn after(
+        before: Option<Self>,
+        activity: &CommitActivity,
+        is_writable: bool,
+        monotonic: Duration,
+        now: Timestamp,
+    ) -> Option<Self> {
+        let lacks_replicas = activity
+            .semi_sync
+            .is_some_and(|source| is_writable && source.enabled && source.lossless && source.clients < source.wait_for);
+        let waiting = activity.waiting.as_ref().map(|commit| commit.cause);
+        // The commit that holds up the queue may be too young to be listed yet.
+        let cause = if lacks_replicas {
+            CommitWait::Acknowledgement
+        } else {
+            waiting?
+        };
+        let before = before.filter(|before| before.executed == activity.gtid_executed);
+        Some(Self {
+            cause,
+            executed: activity.gtid_executed.clone(),
+            since: before.as_ref().map_or(monotonic, |before| before.since),
+            seen: monotonic,
+            first_seen: before.map_or(now, |before| before.first_seen),
+            allowance: Duration::from_secs(activity.largest_transaction_rows / ROWS_PER_SECOND),
+        })
+    }
+
+    /// Whether it has lasted long enough for an emergency failover. A global read lock is deliberate, so it never has.
+    pub fn exceeds_limit(&self, group: &Group) -> bool {
+        let limit = group
+            .spec
+            .replication
+            .max_commit_stall_seconds
+            .unwrap_or(DEFAULT_LIMIT_SECONDS);
+        limit > 0
+            && self.cause != CommitWait::GlobalLock
+            && self.lasted() >= Duration::from_secs(limit.into()) + self.allowance
+    }
+
+    fn lasted(&self) -> Duration {
+        self.seen.saturating_sub(self.since)
+    }
+
+    pub(super) fn problem(&self, group: &Group, is_writable: bool) -> Option<SiteProblem> {
+        let (jobs, threshold): (&[SiteJob], _) = if is_writable {
+            (&[], REPORT_AFTER)
+        } else {
+            (&[SiteJob::Target], REPORT_ON_REPLICA_AFTER + self.allowance)
+        };
+        let problem = || SiteProblem::new(code::COMMITS_BLOCKED, jobs, self.message(group)).first_seen(self.first_seen);
+        (self.lasted() >= threshold).then(problem)
+    }
+
+    pub(crate) fn message(&self, group: &Group) -> String {
+        if self.cause == CommitWait::Acknowledgement {
+            format!(
+                "commits wait for semi-sync acknowledgements that do not arrive; restore replication from this site, or {}",
+                crate::durability::async_advice(group)
+            )
+        } else if self.cause == CommitWait::GlobalLock {
+            "commits wait for the global read lock (FLUSH TABLES WITH READ LOCK); let the backup finish, or KILL its session".to_owned()
+        } else {
+            "commits hang in the state \"waiting for handler commit\", which means that the disk is full or does not respond; check the \
+             server's error log and free space on its volumes"
+                .to_owned()
+        }
+    }
+}

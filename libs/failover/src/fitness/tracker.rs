@@ -1,0 +1,394 @@
+//! Follows the probes of all sites over time, and derives `status.sites[].problems` from them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bloodraven_gtid::GtidSet;
+use bloodraven_types::fitness::SiteProblem;
+use bloodraven_types::group::{SiteSpec, SiteStatus};
+use bloodraven_types::inspection::{CommitActivity, ServerSettings};
+use bloodraven_types::observation::{Channel, ServerObservation};
+use bloodraven_types::{Group, ServerUuid, SiteName, SiteState, Timestamp};
+
+use super::memory::{Memory, Subject};
+use super::receive_lag::PrimaryHistory;
+use super::settings::{Settings, assess, skips_changes};
+use super::stall::Stall;
+use super::{annotations, code, find, has, is_remembered, status_of};
+use crate::{gtids, reclone};
+
+/// A replica that has received nothing for this long, while it lacks older transactions, has stalled.
+const RECEIVER_STALL: Duration = Duration::from_secs(10);
+/// Probes in a row that must find the primary's guard idle. A sidecar that restarts is back sooner.
+const UNGUARDED_PROBES: u32 = 5;
+
+/// What a server reports beyond a probe.
+#[derive(Clone, Debug, Default)]
+pub struct Inspection {
+    /// Its commits.
+    pub commits: CommitActivity,
+    /// Its settings; absent when they were not read because commits hang.
+    pub settings: Option<ServerSettings>,
+}
+
+/// The assessment of one group's sites.
+#[derive(Clone, Debug, Default)]
+pub struct Tracker {
+    sites: BTreeMap<SiteName, Site>,
+    settings: Settings,
+    history: PrimaryHistory,
+    /// The site that was last seen to accept writes.
+    primary: Option<SiteName>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Site {
+    sample: Option<Sample>,
+    memory: Memory,
+    /// The recorded problems, which stay in effect until this process has read the settings itself.
+    inherited: Vec<SiteProblem>,
+    stall: Option<Stall>,
+    unguarded_probes: u32,
+    /// `Com_reset` at the last inspection, if the server was a primary without a channel then.
+    reset_count: Option<u64>,
+    /// When the site was first seen further behind than `maxDataLossSeconds`.
+    stale_since: Option<Timestamp>,
+}
+
+/// The last successful probe of a site.
+#[derive(Clone, Debug)]
+struct Sample {
+    server_uuid: ServerUuid,
+    executed: GtidSet,
+    /// Executed or in the relay log.
+    received: GtidSet,
+    is_writable: bool,
+    time: Timestamp,
+    /// When it was last probed, with or without success, and when `received` last changed. Both are monotonic.
+    probed: Duration,
+    progressed: Duration,
+}
+
+impl Tracker {
+    /// Continues from what the status records.
+    pub fn new(group: &Group) -> Self {
+        let site = |spec: &SiteSpec| {
+            (
+                spec.name.clone(),
+                status_of(group, &spec.name).map(Site::from_status).unwrap_or_default(),
+            )
+        };
+        Self {
+            sites: group.spec.sites.iter().map(site).collect(),
+            primary: group.status.active_site.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// Takes in a probe that failed.
+    pub fn missed(&mut self, name: &SiteName, monotonic: Duration) {
+        let Some(site) = self.sites.get_mut(name) else { return };
+        site.stall = None;
+        if let Some(sample) = &mut site.sample {
+            sample.probed = monotonic;
+        }
+    }
+
+    /// Takes in a successful probe.
+    pub fn observed(
+        &mut self,
+        group: &Group,
+        name: &SiteName,
+        observation: &ServerObservation,
+        now: Timestamp,
+        monotonic: Duration,
+    ) {
+        let sets = observation
+            .gtid_executed
+            .parse::<GtidSet>()
+            .ok()
+            .zip(gtids::executed_or_received(observation));
+        let (Some((executed, received)), Some(site)) = (sets, self.sites.get_mut(name)) else {
+            return;
+        };
+        let subject = Subject { group, site: name, now };
+        let is_writable = observation.serves_writes();
+        let before = site.sample.take();
+        if before
+            .as_ref()
+            .is_some_and(|before| before.server_uuid != observation.server_uuid)
+        {
+            *site = Site::default();
+        }
+        let before = before.filter(|before| before.server_uuid == observation.server_uuid);
+        let has_shrunk = before
+            .as_ref()
+            .is_some_and(|before| !executed.contains(&before.executed) && !was_recloned(group, name, before));
+        let was_opened = is_writable && before.as_ref().is_none_or(|before| !before.is_writable);
+        let was_marked =
+            find(&site.memory.problems, code::HISTORY_SHRANK).is_some_and(|problem| !problem.unfit_for.is_empty());
+        if was_opened {
+            site.memory.became_primary();
+            site.stall = None;
+        }
+        if has_shrunk && !is_writable {
+            site.memory.history_shrank(subject, false);
+        }
+        if is_writable {
+            self.history.record(monotonic, &executed);
+            self.primary = Some(name.clone());
+        }
+        let unchanged = before.as_ref().filter(|before| before.received == received);
+        site.sample = Some(Sample {
+            server_uuid: observation.server_uuid,
+            progressed: unchanged.map_or(monotonic, |before| before.progressed),
+            executed,
+            received,
+            is_writable,
+            time: now,
+            probed: monotonic,
+        });
+        if has_shrunk && is_writable {
+            self.primary_history_shrank(subject, |_| true);
+        } else if let Some(before) = before.filter(|_| was_opened && was_marked) {
+            let own = before.server_uuid.as_uuid();
+            self.primary_history_shrank(subject, |replica| {
+                !before.executed.contains(&replica.received.only_from(own))
+            });
+        } else if !is_writable {
+            self.check_rejection(subject, &observation.channels);
+        }
+        self.settle(group, now);
+    }
+
+    /// Takes in an inspection, which follows a successful probe.
+    pub fn inspected(
+        &mut self,
+        group: &Group,
+        name: &SiteName,
+        inspection: Inspection,
+        now: Timestamp,
+        monotonic: Duration,
+    ) {
+        let (Some(spec), Some(site)) = (group.site(name), self.sites.get_mut(name)) else {
+            return;
+        };
+        let Some(sample) = &site.sample else { return };
+        let (is_writable, has_history) = (sample.is_writable, !sample.executed.is_empty());
+        site.stall = Stall::after(site.stall.take(), &inspection.commits, is_writable, monotonic, now);
+        let Some(settings) = inspection.settings else { return };
+
+        let is_unguarded = is_writable && settings.guard.is_some_and(|guard| guard.problem().is_some());
+        site.unguarded_probes = if is_unguarded {
+            site.unguarded_probes.saturating_add(1)
+        } else {
+            0
+        };
+        // A busy primary passes its old transaction number between two probes, so its set alone does not show every reset.
+        let reset_count = (is_writable && settings.channels.is_empty()).then_some(settings.reset_count);
+        let was_reset = site
+            .reset_count
+            .zip(reset_count)
+            .is_some_and(|(before, now)| now > before)
+            && !settings.has_purged;
+        site.reset_count = reset_count.filter(|_| has_history);
+        self.settings.insert(name.clone(), settings);
+
+        let subject = Subject { group, site: name, now };
+        let count = inspection
+            .commits
+            .gtid_executed
+            .parse()
+            .map_or(0, |executed| reclone::count(&executed));
+        let live = assess(group, spec, &self.settings, self.primary.as_ref());
+        site.memory.inspected(subject, &live, count, is_writable);
+        if was_reset {
+            self.primary_history_shrank(subject, |_| true);
+        }
+        self.settle(group, now);
+    }
+
+    /// The site whose commits hang although it is writable, and the stall.
+    pub fn stalled_primary(&self) -> Option<(&SiteName, &Stall)> {
+        let (name, site) = self.sites.get_key_value(self.primary.as_ref()?)?;
+        site.sample.as_ref().filter(|sample| sample.is_writable)?;
+        Some((name, site.stall.as_ref()?))
+    }
+
+    /// Writes the problems and the measured lag into the status of a site.
+    pub fn describe(&self, group: &Group, spec: &SiteSpec, status: &mut SiteStatus) {
+        let Some(site) = self.sites.get(&spec.name) else { return };
+        let is_writable = site.sample.as_ref().is_some_and(|sample| sample.is_writable);
+        let live = if self.settings.contains_key(&spec.name) {
+            assess(group, spec, &self.settings, self.primary.as_ref())
+        } else {
+            site.inherited.clone()
+        };
+        let mut problems: Vec<SiteProblem> = annotations::pause_problem(group, &spec.name).into_iter().collect();
+        problems.extend(site.stall.as_ref().and_then(|stall| stall.problem(group, is_writable)));
+        problems.extend(site.memory.problems.iter().cloned());
+        problems.extend(live.into_iter().filter(|problem| !skips_changes(problem)));
+        let is_named = has(&problems, code::GUARD_NOT_RUNNING) || has(&problems, code::EVENT_SCHEDULER_OFF);
+        problems.extend(
+            self.idle_guard(&spec.name, site)
+                .filter(|_| !is_named && status.state == SiteState::Writable),
+        );
+        problems.extend(site.stale_since.map(stale));
+
+        let lag = self.lag(site).unwrap_or_default();
+        if status.state == SiteState::ReadOnly && status.source_host.is_some() && lag.as_secs() > 0 {
+            status.seconds_behind_source = status.seconds_behind_source.max(Some(lag.as_secs()));
+            let idle = site
+                .sample
+                .as_ref()
+                .map(|sample| sample.probed.saturating_sub(sample.progressed));
+            if status.replicating && lag.min(idle.unwrap_or_default()) >= RECEIVER_STALL {
+                let message = "it receives no transactions although its threads run; check the network to the primary and the replica's disk";
+                problems.push(SiteProblem::new(code::RECEIVER_STALLED, &[], message));
+            }
+        }
+        status.problems = problems;
+    }
+
+    fn idle_guard(&self, name: &SiteName, site: &Site) -> Option<SiteProblem> {
+        let cause = self
+            .settings
+            .get(name)?
+            .guard?
+            .problem()
+            .filter(|_| site.unguarded_probes >= UNGUARDED_PROBES)?;
+        let message = format!(
+            "{cause}; check its sidecar, and run SET GLOBAL event_scheduler = OFF, GLOBAL event_scheduler = ON"
+        );
+        Some(SiteProblem::new(code::GUARD_NOT_RUNNING, &[], message))
+    }
+
+    /// The receive lag of a replica; absent until a primary was seen.
+    fn lag(&self, site: &Site) -> Option<Duration> {
+        let sample = site.sample.as_ref()?;
+        let lag = self.history.lag(&sample.received, sample.probed)?;
+        Some(if sample.is_writable { Duration::ZERO } else { lag })
+    }
+
+    /// Marks the primary, and the other sites that are affected or whose sets are unknown.
+    fn primary_history_shrank(&mut self, primary: Subject<'_>, is_affected: impl Fn(&Sample) -> bool) {
+        for (name, site) in &mut self.sites {
+            if name == primary.site {
+                site.memory.history_shrank(primary, true);
+            } else if site.sample.as_ref().is_none_or(&is_affected) {
+                site.memory
+                    .source_history_shrank(Subject { site: name, ..primary }, primary.site);
+            }
+        }
+    }
+
+    /// A primary rejects a replica that has more of the primary's own GTIDs. That shows a reset which no process has watched.
+    fn check_rejection(&mut self, replica: Subject<'_>, channels: &[Channel]) {
+        let Some(primary) = self.primary.clone().filter(|primary| primary != replica.site) else {
+            return;
+        };
+        let sample = |name: &SiteName| self.sites.get(name).and_then(|site| site.sample.as_ref());
+        let (Some(source), Some(own)) = (
+            sample(&primary).filter(|sample| sample.is_writable),
+            sample(replica.site),
+        ) else {
+            return;
+        };
+        let is_rejected = channels.iter().any(|channel| {
+            channel.source_uuid == Some(source.server_uuid)
+                && channel
+                    .io_error
+                    .as_deref()
+                    .is_some_and(|error| error.contains("has more GTIDs than the"))
+        });
+        let is_ahead = !source
+            .executed
+            .contains(&own.received.only_from(source.server_uuid.as_uuid()));
+        if is_rejected && is_ahead {
+            let (server, primary) = (
+                own.server_uuid,
+                Subject {
+                    site: &primary,
+                    ..replica
+                },
+            );
+            self.primary_history_shrank(primary, |sample| sample.server_uuid == server);
+        }
+    }
+
+    /// Brings up to date what depends on several sites or on the group.
+    fn settle(&mut self, group: &Group, now: Timestamp) {
+        let limit = group
+            .spec
+            .replication
+            .max_data_loss_seconds
+            .map(|limit| Duration::from_secs(limit.into()));
+        let lags: Vec<Option<Duration>> = self.sites.values().map(|site| self.lag(site)).collect();
+        for ((name, site), lag) in self.sites.iter_mut().zip(lags) {
+            site.memory.expire(Subject { group, site: name, now });
+            // Without a lag of its own measuring, a new process keeps what the status says.
+            let is_stale = limit.is_some_and(|limit| lag.map_or(site.stale_since.is_some(), |lag| lag > limit));
+            site.stale_since = is_stale.then(|| site.stale_since.unwrap_or(now));
+        }
+        if !self
+            .sites
+            .values()
+            .any(|site| has(&site.memory.problems, code::SOURCE_HISTORY_SHRANK))
+        {
+            for site in self.sites.values_mut() {
+                site.memory
+                    .problems
+                    .retain(|problem| problem.code != code::HISTORY_SHRANK || !problem.unfit_for.is_empty());
+            }
+        }
+        let samples = || self.sites.values().filter_map(|site| site.sample.as_ref());
+        self.history
+            .prune(|set| samples().all(|sample| sample.received.contains(set)));
+    }
+}
+
+impl Site {
+    fn from_status(status: &SiteStatus) -> Self {
+        let sample = || {
+            let executed: GtidSet = status.gtid_executed.as_deref()?.parse().ok()?;
+            Some(Sample {
+                server_uuid: status.server_uuid?,
+                received: executed.clone(),
+                executed,
+                is_writable: status.state == SiteState::Writable,
+                time: status.last_seen?,
+                probed: Duration::ZERO,
+                progressed: Duration::ZERO,
+            })
+        };
+        let is_inherited = |problem: &&SiteProblem| {
+            problem.since.is_none()
+                && !is_remembered(problem)
+                && ![code::PAUSED, code::RECEIVER_STALLED].contains(&problem.code.as_str())
+        };
+        Self {
+            sample: sample(),
+            memory: Memory::from_status(&status.problems),
+            inherited: status.problems.iter().filter(is_inherited).cloned().collect(),
+            stale_since: find(&status.problems, code::STALE).and_then(|problem| problem.since),
+            ..Self::default()
+        }
+    }
+}
+
+/// Whether a reclone explains that the site's set shrank since this sample.
+fn was_recloned(group: &Group, site: &SiteName, before: &Sample) -> bool {
+    let latest = group.status.reclone.as_deref().filter(|reclone| reclone.site == *site);
+    reclone::is_given_up(&before.executed)
+        || latest.is_some_and(|reclone| {
+            reclone
+                .completion_time
+                .is_none_or(|end| before.time.whole_seconds() <= end)
+        })
+}
+
+fn stale(since: Timestamp) -> SiteProblem {
+    let message = "it lacks transactions that are older than spec.replication.maxDataLossSeconds, so an emergency failover to it waits for an \
+                   administrator; restore its replication";
+    SiteProblem::new(code::STALE, &[], message).first_seen(since)
+}

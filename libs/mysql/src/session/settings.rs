@@ -1,0 +1,140 @@
+//! Reads the settings that decide whether a server holds and forwards all data.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bloodraven_ports::DatabaseError;
+use bloodraven_types::inspection::{ChannelSettings, ServerSettings};
+use mysql_async::Row;
+
+use super::MysqlSession;
+use crate::rows::{Answer, Malformation, column, only_row, rows};
+use crate::statement::{PARSE_ERROR, Statement, quoted};
+
+const CHANNELS: &str = "SHOW REPLICA STATUS; SELECT a.channel_name AS name, a.privilege_checks_user AS checks_user, \
+     a.require_row_format AS row_format, a.require_table_primary_key_check AS primary_key, c.compression_algorithm AS compression \
+     FROM performance_schema.replication_applier_configuration a \
+     JOIN performance_schema.replication_connection_configuration c USING (channel_name)";
+
+/// Follows [`CHANNELS`] in the same round trip. The table of global filters is empty when the performance schema is off. Then a filter shows
+/// only in `SHOW REPLICA STATUS`, which has no row on a primary.
+const SERVER: &str = "SHOW GLOBAL VARIABLES WHERE variable_name IN ('server_id', 'log_bin', 'log_replica_updates', 'binlog_format', \
+     'binlog_error_action', 'init_connect', 'init_replica', 'replica_skip_errors', 'replica_exec_mode', 'replica_type_conversions', \
+     'sql_replica_skip_counter', 'lower_case_table_names', 'event_scheduler', 'rpl_semi_sync_source_enabled', \
+     'rpl_semi_sync_master_enabled', 'rpl_semi_sync_replica_enabled', 'rpl_semi_sync_slave_enabled'); \
+     SELECT filter_name AS name, filter_rule AS rule FROM performance_schema.replication_applier_global_filters WHERE filter_rule <> ''; \
+     SHOW GLOBAL STATUS LIKE 'Com_reset'; SELECT @@GLOBAL.gtid_purged <> '' AS has_purged";
+
+/// The columns of `SHOW REPLICA STATUS` that hold filters.
+const FILTERS: [&str; 8] = [
+    "Replicate_Do_DB",
+    "Replicate_Ignore_DB",
+    "Replicate_Do_Table",
+    "Replicate_Ignore_Table",
+    "Replicate_Wild_Do_Table",
+    "Replicate_Wild_Ignore_Table",
+    "Replicate_Rewrite_DB",
+    "Replicate_Ignore_Server_Ids",
+];
+
+impl MysqlSession {
+    pub(super) async fn read_channel_settings(&self) -> Result<Vec<ChannelSettings>, DatabaseError> {
+        let statement = Statement::reading(CHANNELS).shown_as("SELECT the configuration of the replication channels");
+        self.read(statement, self.statement_timeout(), channels).await
+    }
+
+    pub(super) async fn read_settings(&mut self) -> Result<ServerSettings, DatabaseError> {
+        let statement = Statement::reading(format!("{CHANNELS}; {SERVER}")).shown_as("SELECT the replication settings");
+        let mut settings = self.read(statement, self.statement_timeout(), settings).await?;
+        settings.binlog_filters = self.read_binlog_filters().await?;
+        settings.unusable_credentials = self.connector.options.unusable_replication_credentials();
+        Ok(settings)
+    }
+
+    /// Binary log filters are startup options, so one read per session is enough. The statement waits for the binary log's mutex, which a
+    /// commit holds for as long as the disk is full.
+    async fn read_binlog_filters(&mut self) -> Result<Vec<String>, DatabaseError> {
+        if let Some(filters) = &self.binlog_filters {
+            return Ok(filters.clone());
+        }
+        let ask = |text| self.read(Statement::reading(text), self.statement_timeout(), binlog_filters);
+        let filters = match ask("SHOW BINARY LOG STATUS").await {
+            // The statement was renamed in MySQL 8.2.
+            Err(DatabaseError::Refused { code: PARSE_ERROR, .. }) => ask("SHOW MASTER STATUS").await,
+            answer => answer,
+        }?;
+        Ok(self.binlog_filters.insert(filters).clone())
+    }
+}
+
+fn settings(answer: &Answer) -> Result<ServerSettings, Malformation> {
+    let mut settings = ServerSettings::default();
+    settings.channels = channels(answer)?;
+    settings.variables = rows(answer, 2)
+        .iter()
+        .map(|row| Ok((column(row, "Variable_name")?, text(row, "Value")?)))
+        .collect::<Result<BTreeMap<_, _>, Malformation>>()?;
+    let mut filters = BTreeSet::new();
+    for row in rows(answer, 3) {
+        filters.insert(format!("{}=({})", text(row, "name")?, text(row, "rule")?));
+    }
+    for row in rows(answer, 0) {
+        for name in FILTERS {
+            let rule = text(row, name)?;
+            filters.extend((!rule.is_empty()).then(|| format!("{}=({rule})", name.to_ascii_uppercase())));
+        }
+    }
+    settings.replication_filters = filters.into_iter().collect();
+    settings.reset_count = column(only_row(answer, 4)?, "Value")?;
+    settings.has_purged = column(only_row(answer, 5)?, "has_purged")?;
+    Ok(settings)
+}
+
+fn channels(answer: &Answer) -> Result<Vec<ChannelSettings>, Malformation> {
+    let channel = |row: &Row| {
+        let mut channel = ChannelSettings::default();
+        channel.name = text(row, "Channel_Name")?;
+        channel.source = format!("{}:{}", text(row, "Source_Host")?, text(row, "Source_Port")?);
+        channel.auto_position = column(row, "Auto_Position")?;
+        channel.until = Some(text(row, "Until_Condition")?).filter(|condition| condition != "None");
+        for configuration in rows(answer, 1) {
+            if text(configuration, "name")? == channel.name {
+                channel.options = options(configuration)?;
+            }
+        }
+        Ok(channel)
+    };
+    rows(answer, 0).iter().map(channel).collect()
+}
+
+fn options(row: &Row) -> Result<Vec<String>, Malformation> {
+    let user = text(row, "checks_user")?;
+    let primary_key = text(row, "primary_key")?;
+    let compression = text(row, "compression")?;
+    let options = [
+        (!user.is_empty()).then(|| format!("PRIVILEGE_CHECKS_USER = {user}")),
+        (text(row, "row_format")? == "YES").then(|| "REQUIRE_ROW_FORMAT = 1".to_owned()),
+        (primary_key != "STREAM").then(|| format!("REQUIRE_TABLE_PRIMARY_KEY_CHECK = {primary_key}")),
+        (!matches!(compression.as_str(), "" | "uncompressed"))
+            .then(|| format!("SOURCE_COMPRESSION_ALGORITHMS = {}", quoted(&compression))),
+    ];
+    Ok(options.into_iter().flatten().collect())
+}
+
+fn binlog_filters(answer: &Answer) -> Result<Vec<String>, Malformation> {
+    let mut filters = Vec::new();
+    for row in rows(answer, 0) {
+        for (name, option) in [
+            ("Binlog_Do_DB", "binlog-do-db"),
+            ("Binlog_Ignore_DB", "binlog-ignore-db"),
+        ] {
+            let schemas = text(row, name)?;
+            filters.extend((!schemas.is_empty()).then(|| format!("{option}={schemas}")));
+        }
+    }
+    Ok(filters)
+}
+
+/// A text column; empty for NULL.
+fn text(row: &Row, name: &str) -> Result<String, Malformation> {
+    column::<Option<String>>(row, name).map(Option::unwrap_or_default)
+}

@@ -1,0 +1,104 @@
+//! Finds commits and replication appliers that wait.
+//!
+//! Measured on MySQL 9.7: when the binary log's disk is full, every commit stays in the state `waiting for handler commit` and no error is
+//! returned. The server names the cause only in its error log. A semi-sync source waits for the acknowledgement of a transaction even if it
+//! did not send it because the replica already had its GTID.
+
+use bloodraven_ports::{BlockedApplier, DatabaseError};
+use bloodraven_types::inspection::{CommitActivity, CommitWait, WaitingCommit};
+
+use super::MysqlSession;
+use crate::rows::{Answer, Malformation, column, only_row, rows};
+use crate::semi_sync;
+use crate::statement::Statement;
+
+/// The `time` of an applier is its lag, so it is not compared.
+const WAITING_COMMIT: &str = "SELECT id AS id, state LIKE '%semi-sync ACK%' AS acknowledgement, state LIKE '%lock' AS global_lock \
+     FROM information_schema.processlist WHERE user <> 'event_scheduler' AND (time >= 1 OR user = 'system user') \
+     AND (state LIKE '%semi-sync ACK%' OR state IN ('waiting for handler commit', 'Waiting for disk space') \
+     OR user <> 'system user' AND state IN ('Waiting for global read lock', 'Waiting for commit lock')) \
+     ORDER BY acknowledgement DESC, global_lock, time DESC, id LIMIT 1";
+
+const LARGEST_COMMIT: &str = "SELECT COALESCE(MAX(t.trx_rows_modified), 0) AS changed FROM information_schema.innodb_trx t \
+     JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id WHERE p.state = 'waiting for handler commit'";
+
+/// The applier's wait, and the sessions that hold the metadata lock or row lock. The second result is empty without the performance schema.
+const APPLIER_WAIT: &str = "SELECT IF(p.state LIKE 'Waiting for%lock', p.state, 'Waiting for a row lock') AS state \
+     FROM information_schema.processlist p WHERE p.user = 'system user' AND (p.state LIKE 'Waiting for%lock' \
+     OR p.id IN (SELECT trx_mysql_thread_id FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT')) LIMIT 1; \
+     SELECT holder.processlist_id AS id FROM (\
+     SELECT w.owner_thread_id AS waiting, h.owner_thread_id AS holding FROM performance_schema.metadata_locks w \
+     JOIN performance_schema.metadata_locks h ON h.object_type = w.object_type AND h.object_schema <=> w.object_schema \
+     AND h.object_name <=> w.object_name AND h.lock_status = 'GRANTED' WHERE w.lock_status = 'PENDING' \
+     UNION SELECT requesting_thread_id, blocking_thread_id FROM performance_schema.data_lock_waits) waits \
+     JOIN performance_schema.threads waiter ON waiter.thread_id = waits.waiting \
+     JOIN performance_schema.threads holder ON holder.thread_id = waits.holding \
+     WHERE waiter.name REGEXP '/(replica|slave)_(sql|worker)$' AND holder.processlist_id IS NOT NULL";
+
+impl MysqlSession {
+    pub(super) async fn read_commit_activity(&self) -> Result<CommitActivity, DatabaseError> {
+        let text = format!(
+            "{WAITING_COMMIT}; SELECT @@GLOBAL.gtid_executed AS gtid_executed, @@GLOBAL.gtid_owned AS gtid_owned; {}",
+            semi_sync::STATEMENT
+        );
+        let statement = Statement::reading(text).shown_as("SELECT the commits that wait");
+        let mut activity = self.read(statement, self.statement_timeout(), commit_activity).await?;
+        // Reading `innodb_trx` takes InnoDB's lock system latch, so a healthy server is spared it.
+        if activity
+            .waiting
+            .as_ref()
+            .is_some_and(|commit| commit.cause == CommitWait::Storage)
+        {
+            let changed = |answer: &Answer| column(only_row(answer, 0)?, "changed");
+            let statement = Statement::reading(LARGEST_COMMIT);
+            activity.largest_transaction_rows = self.read(statement, self.statement_timeout(), changed).await?;
+        }
+        Ok(activity)
+    }
+
+    pub(super) async fn read_blocked_applier(&self) -> Result<Option<BlockedApplier>, DatabaseError> {
+        let statement = Statement::reading(APPLIER_WAIT).shown_as("SELECT the lock that the applier waits for");
+        let Some((state, holders)) = self.read(statement, self.statement_timeout(), applier_wait).await? else {
+            return Ok(None);
+        };
+        let mut sessions = self.applications().await?;
+        if !holders.is_empty() {
+            sessions.retain(|session| holders.contains(&session.id));
+        }
+        Ok(Some(BlockedApplier { state, sessions }))
+    }
+}
+
+fn commit_activity(answer: &Answer) -> Result<CommitActivity, Malformation> {
+    let mut activity = CommitActivity::default();
+    if let Some(row) = rows(answer, 0).first() {
+        let cause = match (column(row, "acknowledgement")?, column(row, "global_lock")?) {
+            (true, _) => CommitWait::Acknowledgement,
+            (false, true) => CommitWait::GlobalLock,
+            (false, false) => CommitWait::Storage,
+        };
+        activity.waiting = Some(WaitingCommit::new(column(row, "id")?, cause));
+    }
+    activity.gtid_executed = column(only_row(answer, 1)?, "gtid_executed")?;
+    activity.in_progress =
+        without_owners(&column::<Option<String>>(only_row(answer, 1)?, "gtid_owned")?.unwrap_or_default());
+    activity.semi_sync = semi_sync::both(answer.get(2), answer.get(3))?.source;
+    Ok(activity)
+}
+
+/// `gtid_owned` has a thread id after each transaction number: `uuid:7#12:8#13`.
+fn without_owners(owned: &str) -> String {
+    let mut parts = owned.split('#');
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |set, part| {
+        set + part.trim_start_matches(|c: char| c.is_ascii_digit())
+    })
+}
+
+fn applier_wait(answer: &Answer) -> Result<Option<(String, Vec<u64>)>, Malformation> {
+    let Some(waiter) = rows(answer, 0).first() else {
+        return Ok(None);
+    };
+    let holders = rows(answer, 1).iter().map(|row| column(row, "id"));
+    Ok(Some((column(waiter, "state")?, holders.collect::<Result<_, _>>()?)))
+}

@@ -1,0 +1,69 @@
+//! What keeps a site from doing a job in its group: `status.sites[].problems`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::time::Timestamp;
+
+/// A job that a failover or a repair can give to a site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub enum SiteJob {
+    /// The primary that hands its role over in a planned failover.
+    Source,
+    /// The site that is promoted.
+    Target,
+    /// A replica of the next primary.
+    Replica,
+    /// A replica that acknowledges commits under `SemiSync`.
+    Acknowledger,
+    /// The site that another one is cloned from, or fetches missing transactions from.
+    Donor,
+}
+
+/// One problem of a site.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct SiteProblem {
+    /// The kind of problem, in CamelCase. Later releases may add codes.
+    pub code: String,
+    /// The problem, the evidence and the fix.
+    pub message: String,
+    /// The jobs that the site cannot do because of it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unfit_for: Vec<SiteJob>,
+    /// When it was first seen. Only set for a problem that one probe of the server cannot rule out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<Timestamp>,
+    /// For a setting that skips changes: how many transactions the site had executed before the setting took effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transaction_count: Option<u64>,
+}
+
+impl SiteProblem {
+    /// A problem that rules out these jobs.
+    pub fn new(code: &str, unfit_for: &[SiteJob], message: impl Into<String>) -> Self {
+        Self {
+            code: code.to_owned(),
+            message: message.into(),
+            unfit_for: unfit_for.to_vec(),
+            since: None,
+            transaction_count: None,
+        }
+    }
+
+    /// The same problem, first seen at `time`.
+    #[must_use]
+    pub fn first_seen(self, time: Timestamp) -> Self {
+        Self {
+            since: Some(time.whole_seconds()),
+            ..self
+        }
+    }
+
+    /// Whether the site cannot do the job because of this problem.
+    pub fn prevents(&self, job: SiteJob) -> bool {
+        self.unfit_for.contains(&job)
+    }
+}

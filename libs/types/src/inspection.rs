@@ -1,0 +1,90 @@
+//! What a server reports beyond its role and GTID sets: the settings that decide whether it holds and forwards all data, and the commits
+//! that are in progress.
+
+use std::collections::BTreeMap;
+
+use crate::observation::{GuardObservation, SemiSyncSource};
+
+/// The settings that the fitness assessment reads.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ServerSettings {
+    /// Global system variables by name. A variable that the server does not have is absent.
+    pub variables: BTreeMap<String, String>,
+    /// Global and per-channel replication filters, such as `REPLICATE_IGNORE_DB=(audit)`.
+    pub replication_filters: Vec<String>,
+    /// Binary log filters, such as `binlog-ignore-db=audit`.
+    pub binlog_filters: Vec<String>,
+    /// Every replication channel.
+    pub channels: Vec<ChannelSettings>,
+    /// Why the server would reject the configured replication credentials in `CHANGE REPLICATION SOURCE TO`.
+    pub unusable_credentials: Option<String>,
+    /// How many `RESET` statements the server has run since it started (`Com_reset`).
+    pub reset_count: u64,
+    /// Whether `gtid_purged` is not empty.
+    pub has_purged: bool,
+    /// The state of the guard; absent in a group without a write lease.
+    pub guard: Option<GuardObservation>,
+}
+
+/// The configuration of one replication channel.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ChannelSettings {
+    /// Its name; empty for the default channel.
+    pub name: String,
+    /// Its source, as `host:port`.
+    pub source: String,
+    /// Whether it uses GTID auto-positioning.
+    pub auto_position: bool,
+    /// The kind of `UNTIL` condition that the applier was last started with, such as `SQL_BEFORE_GTIDS`.
+    pub until: Option<String>,
+    /// Options of `CHANGE REPLICATION SOURCE TO` that differ from the default and that the controllers do not set, such as
+    /// `REQUIRE_ROW_FORMAT = 1`.
+    pub options: Vec<String>,
+}
+
+/// The commits that are in progress on a server.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CommitActivity {
+    /// `gtid_executed`, read after the sessions were listed.
+    pub gtid_executed: String,
+    /// The GTIDs of the transactions that are being committed (`gtid_owned`), as a GTID set.
+    pub in_progress: String,
+    /// The commit that has waited longest. A commit that waits for an acknowledgement is preferred, since others queue behind it.
+    pub waiting: Option<WaitingCommit>,
+    /// The rows that the largest committing transaction has changed.
+    pub largest_transaction_rows: u64,
+    /// The source side of semi-synchronous replication; absent when the plugin is not loaded.
+    pub semi_sync: Option<SemiSyncSource>,
+}
+
+/// A session whose commit has not returned.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WaitingCommit {
+    /// The connection id.
+    pub session: u64,
+    /// The reason for the wait.
+    pub cause: CommitWait,
+}
+
+/// The reason why a commit waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CommitWait {
+    /// Too few replicas have acknowledged it.
+    Acknowledgement,
+    /// The binary log or the storage engine has not completed the write.
+    Storage,
+    /// Another session holds the global read lock.
+    GlobalLock,
+}
+
+impl WaitingCommit {
+    /// The commit of this session.
+    pub const fn new(session: u64, cause: CommitWait) -> Self {
+        Self { session, cause }
+    }
+}
