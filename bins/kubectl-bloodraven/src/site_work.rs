@@ -146,3 +146,49 @@ fn would_block_commits(group: &Group, site: &SiteName) -> bool {
         .filter(|other| other.name != *site && acknowledges(&other.name));
     acknowledges(site) && others.count() < group.spec.semi_sync.wait_count as usize
 }
+
+#[cfg(test)]
+mod tests {
+    use bloodraven_types::fitness::{SiteJob, SiteProblem};
+    use bloodraven_types::words::Durability;
+
+    use super::*;
+    use crate::fixture::{Fixture, now};
+
+    fn value(plan: Plan, group: &Group, site: &str) -> Result<String, String> {
+        plan(group, &SiteName::new(site)).map(|change| change.value)
+    }
+
+    /// Pausing and resuming change only the named site's entry.
+    #[test]
+    fn other_paused_sites_stay_paused() {
+        let mut group = Fixture::idle().group();
+        group.annotations.insert(PAUSED_SITES.to_owned(), "ord".to_owned());
+        assert_eq!(value(pause, &group, "pdx").as_deref(), Ok("ord,pdx"));
+        assert_eq!(value(resume, &group, "pdx").as_deref(), Ok("ord"));
+        assert_eq!(value(resume, &group, "ord").as_deref(), Ok(""));
+    }
+
+    /// The primary, an unknown site and the last acknowledger cannot be paused, but a site that is down can.
+    #[test]
+    fn a_pause_never_stops_commits() {
+        let mut group = Fixture::idle().group();
+        group.spec.durability = Durability::SemiSync;
+        for site in ["iad", "fra", "pdx"] {
+            assert!(value(pause, &group, site).is_err(), "{site}");
+        }
+        assert!(value(pause, &group, "ord").is_ok());
+    }
+
+    /// Data is accepted up to the time of the problem on record, and only if there is one.
+    #[test]
+    fn only_a_recorded_problem_is_accepted() {
+        let mut group = Fixture::idle().group();
+        assert!(value(accept_data, &group, "pdx").is_err());
+        let problem = SiteProblem::new(fitness::code::DATA_MAY_DIFFER, &[SiteJob::Target], "").first_seen(now());
+        for site in &mut group.status.sites {
+            site.problems.push(problem.clone());
+        }
+        assert_eq!(value(accept_data, &group, "pdx"), Ok(format!("pdx={}", now())));
+    }
+}

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use bloodraven_controllers::topology_manager::report::Report;
 use bloodraven_failover::fitness;
-use bloodraven_types::fitness::SiteJob;
+
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{GroupKey, SiteRole, SiteState};
 
@@ -20,6 +20,7 @@ const DIVERGENT: &str = "bloodraven_divergent_transactions";
 const NEEDS_RECLONE: &str = "bloodraven_site_needs_reclone";
 const RECLONING: &str = "bloodraven_site_recloning";
 const SIDECAR_UNREADY: &str = "bloodraven_site_sidecar_unready";
+const DELAY: &str = "bloodraven_replication_delay_seconds";
 const UNFIT: &str = "bloodraven_site_unfit";
 const HELD: &str = "bloodraven_automation_held";
 const IN_FLIGHT: &str = "bloodraven_run_in_flight";
@@ -34,6 +35,7 @@ pub(crate) fn describe() {
         LAG,
         "A replica's lag in seconds, including transactions that it has not received; -1 when it is unknown."
     );
+    metrics::describe_gauge!(DELAY, "A replica's SOURCE_DELAY: the part of its lag that is intended.");
     metrics::describe_gauge!(
         UNFIT,
         "1 while a problem in status.sites[].problems keeps the site from being promoted, and it is not paused."
@@ -137,9 +139,8 @@ fn site(group: &GroupKey, role: SiteRole, status: &SiteStatus) {
     let mut labels = labels(group, &[("site", &status.name), ("role", &role)]);
     let lag = status.seconds_behind_source.map_or(-1.0, |seconds| seconds as f64);
     metrics::gauge!(LAG, &labels).set(lag);
-    let is_unfit =
-        fitness::obstacle(&status.problems, SiteJob::Target).is_some() && !fitness::is_left_alone(&status.problems);
-    metrics::gauge!(UNFIT, &labels).set(f64::from(u8::from(is_unfit)));
+    metrics::gauge!(DELAY, &labels).set(status.source_delay_seconds as f64);
+    metrics::gauge!(UNFIT, &labels).set(f64::from(u8::from(fitness::is_unfit_target(&status.problems))));
     for state in [
         SiteState::Unknown,
         SiteState::Writable,

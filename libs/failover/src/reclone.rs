@@ -107,7 +107,11 @@ pub fn judge(group: &Group, request: &RecloneRequest, owner: &str) -> Asked {
                 "site \"{site}\" is the primary, whose data is the group's; promote another site first"
             ));
         }
-        Some(_) => {}
+        Some(active) => {
+            if let Some(cause) = blocked_donor(group, active, site) {
+                return Asked::Refuse(cause);
+            }
+        }
         None => {
             return Asked::Refuse("no site is known to be the primary, so nothing could replace the data".to_owned());
         }
@@ -122,6 +126,22 @@ pub fn judge(group: &Group, request: &RecloneRequest, owner: &str) -> Asked {
         return Asked::Refuse(problem);
     }
     owned(group, owner).unwrap_or(Asked::Begin)
+}
+
+/// A donor waits for its commits in progress, so a clone from a primary whose commits hang never finishes.
+fn blocked_donor(group: &Group, primary: &SiteName, recipient: &SiteName) -> Option<String> {
+    let stall = fitness::find(&fitness::status_of(group, primary)?.problems, code::COMMITS_BLOCKED)?;
+    let has_other_donor = group.spec.sites.iter().any(|site| {
+        site.name != *recipient
+            && fitness::is_fit(group, &site.name, SiteJob::Donor)
+            && fitness::status_of(group, &site.name).is_some_and(|status| status.replicating)
+    });
+    (!has_other_donor).then(|| {
+        format!(
+            "\"{primary}\" is the only donor, and a clone would wait for it: {}",
+            stall.message
+        )
+    })
 }
 
 /// The request shows that the administrator has seen what is thrown away: the beginning of the very set that the status shows, or, where

@@ -95,6 +95,12 @@ fn unready_sites(group: &Group) -> String {
         for problem in site.sidecar_problem.iter().chain(&site.semi_sync_problem) {
             text.push_str(&format!("\nSite {}: {problem}\n", site.name));
         }
+        for problem in &site.problems {
+            text.push_str(&format!(
+                "\nSite {}: {}: {}\n",
+                site.name, problem.code, problem.message
+            ));
+        }
     }
     text
 }

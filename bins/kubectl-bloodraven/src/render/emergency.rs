@@ -13,7 +13,7 @@ pub(crate) fn emergency(group: &Group, now: Timestamp) -> String {
     };
     let mut rows = vec![
         ("Run", format!("{} (revision {})", run.run_id, run.revision)),
-        ("Cause", run.cause.to_string()),
+        ("Cause", cause(run)),
         (
             "From, to",
             format!(
@@ -35,6 +35,7 @@ pub(crate) fn emergency(group: &Group, now: Timestamp) -> String {
     if let Some(left_behind) = &run.left_behind {
         rows.push(("Left behind", left_behind.clone()));
     }
+    rows.extend(known_loss(run).map(|loss| ("Lost", loss)));
     if !run.phase.is_terminal() {
         rows.extend(run.candidates.iter().filter_map(candidate));
     }
@@ -42,6 +43,21 @@ pub(crate) fn emergency(group: &Group, now: Timestamp) -> String {
         rows.push(("Message", run.message.clone()));
     }
     format!("\nEmergency failover\n{}", fields(2, rows))
+}
+
+/// Why the emergency failover began.
+pub(super) fn cause(run: &EmergencyFailover) -> String {
+    if run.commits_blocked {
+        format!("{}: commits hang", run.cause)
+    } else {
+        run.cause.to_string()
+    }
+}
+
+/// The transactions that the former primary was seen to have and the new one lacks.
+pub(super) fn known_loss(run: &EmergencyFailover) -> Option<String> {
+    let (count, set) = (run.lost_transaction_count?, run.lost_gtid.as_ref()?);
+    Some(format!("at least {count} transactions ({set})"))
 }
 
 fn waiting(run: &EmergencyFailover, now: Timestamp) -> Option<(&'static str, String)> {

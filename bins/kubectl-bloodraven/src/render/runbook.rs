@@ -1,6 +1,6 @@
 //! Which sections of the runbook are about what `explain` tells.
 
-use bloodraven_failover::automation_hold;
+use bloodraven_failover::{automation_hold, fitness};
 use bloodraven_setup::ends_soon;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::runbook::Section;
@@ -12,6 +12,7 @@ use crate::ending::Ending;
 /// The sections of alerts that no Event tells of.
 const SITE_UNREACHABLE: &str = "k8s/runbook.md#mysqlsiteunreachable";
 const REPLICA_LAGS: &str = "k8s/runbook.md#mysqlreplicalags";
+const SITE_UNFIT: &str = "k8s/runbook.md#mysqlsiteunfit";
 /// From this lag on, in seconds, the alert tells of a replica.
 const LAG: u64 = 300;
 
@@ -54,7 +55,10 @@ fn sections(group: &Group, seen: Seen, now: Timestamp) -> Vec<&'static str> {
         matches!(waits_for, Some(WaitReason::ManagerAbsent | WaitReason::ExecutorAbsent))
     });
     let ends = |site: &SiteStatus| site.sidecar_certificate_end.is_some_and(|end| ends_soon(end, now));
-    let lags = |site: &SiteStatus| site.seconds_behind_source.is_some_and(|lag| lag > LAG);
+    let lags = |site: &SiteStatus| {
+        let tolerated = LAG + site.source_delay_seconds;
+        site.seconds_behind_source.is_some_and(|lag| lag > tolerated)
+    };
     let is_any = |wanted: RecoveryState| sites.iter().any(|site| site.recovery_state == Some(wanted));
     let has_stopped = |site: &SiteStatus| {
         site.recovery_state.is_none() && site.source_convergence_reason == Some(ConvergenceReason::MutationFailed)
@@ -82,6 +86,10 @@ fn sections(group: &Group, seen: Seen, now: Timestamp) -> Vec<&'static str> {
         (
             sites.iter().any(|site| site.sidecar_problem.is_some()),
             Section::SidecarNotReady.link(),
+        ),
+        (
+            sites.iter().any(|site| fitness::is_unfit_target(&site.problems)),
+            SITE_UNFIT,
         ),
         (sites.iter().any(lags), REPLICA_LAGS),
         (sites.iter().any(ends), Section::CertificateEnds.link()),

@@ -52,6 +52,11 @@ fn parse(text: &str, names: &Names<'_>) -> Option<Vec<String>> {
     (group == names.group && !IGNORED_VERBS.contains(&verb.as_str())).then_some(arguments)
 }
 
+/// Whether `text` has the command that sets `spec.durability` to `Async`.
+pub(super) fn suggests_async(text: &str) -> bool {
+    text.contains(r#"--patch '{"spec":{"durability":"Async"}}'"#)
+}
+
 /// Whether `text` has the site's name as a word of its own.
 pub(super) fn names_site(text: &str, site: &str) -> bool {
     text.split(|letter: char| !letter.is_alphanumeric())

@@ -111,9 +111,14 @@ impl Testbed {
 
     /// Changes `spec.durability`, and waits until it is in effect and the group is healthy.
     pub(super) async fn set_durability(&self, durability: Durability) -> anyhow::Result<()> {
+        self.patch_durability(durability).await?;
+        self.stack.settled().await?;
+        Ok(())
+    }
+
+    pub(super) async fn patch_durability(&self, durability: Durability) -> anyhow::Result<()> {
         let patch = Patch::Merge(json!({ "spec": { "durability": durability } }));
         limited(self.groups().patch(self.group_name(), &PatchParams::default(), &patch)).await?;
-        self.stack.settled().await?;
         Ok(())
     }
 

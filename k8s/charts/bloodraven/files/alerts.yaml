@@ -68,8 +68,10 @@ groups:
           summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} does not answer'
           runbook_url: k8s/runbook.md#mysqlsiteunreachable
       - alert: MysqlReplicaLags
+        # SOURCE_DELAY is intended, so it does not count.
         expr: |-
           (bloodraven_replication_lag_seconds > 300) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1)
+            unless (bloodraven_replication_lag_seconds - bloodraven_replication_delay_seconds <= 300)
         for: 5m
         labels:
           severity: warning
@@ -109,6 +111,15 @@ groups:
         annotations:
           summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} holds {{ $value }} transactions that the primary does not have'
           runbook_url: k8s/runbook.md#mysqlsitehasparted
+      - alert: MysqlSiteUnfit
+        expr: |-
+          (bloodraven_site_unfit == 1) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1)
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A setting or the data of {{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} makes it unsafe to promote'
+          runbook_url: k8s/runbook.md#mysqlsiteunfit
       - alert: MysqlSidecarNotReady
         expr: |-
           (bloodraven_site_sidecar_unready == 1) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1)

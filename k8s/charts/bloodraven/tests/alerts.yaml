@@ -229,6 +229,13 @@ tests:
         values: 600x20
       - series: bloodraven_divergent_transactions{job="b", instance="1", namespace="shop", group="orders", site="iad"}
         values: 7x20
+      # A delayed replica raises no alert.
+      - series: bloodraven_replication_lag_seconds{job="b", instance="1", namespace="shop", group="orders", site="fra", role="DisasterRecovery"}
+        values: 3610x20
+      - series: bloodraven_replication_delay_seconds{job="b", instance="1", namespace="shop", group="orders", site="fra", role="DisasterRecovery"}
+        values: 3600x20
+      - series: bloodraven_site_unfit{job="b", instance="1", namespace="shop", group="orders", site="pdx"}
+        values: 1x20
       - series: bloodraven_site_sidecar_unready{job="b", instance="1", namespace="shop", group="orders", site="pdx"}
         values: 1x20
       - series: bloodraven_sidecar_lease_news_age_seconds{job="s", instance="9"}
@@ -263,6 +270,13 @@ tests:
             exp_annotations:
               summary: iad of shop/orders holds 7 transactions that the primary does not have
               runbook_url: k8s/runbook.md#mysqlsitehasparted
+      - eval_time: 10m
+        alertname: MysqlSiteUnfit
+        exp_alerts:
+          - exp_labels: {severity: warning, job: b, instance: "1", namespace: shop, group: orders, site: pdx}
+            exp_annotations:
+              summary: A setting or the data of pdx of shop/orders makes it unsafe to promote
+              runbook_url: k8s/runbook.md#mysqlsiteunfit
       - eval_time: 10m
         alertname: MysqlSidecarNotReady
         exp_alerts:

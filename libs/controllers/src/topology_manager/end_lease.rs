@@ -3,8 +3,9 @@
 //! The wait lives in the memory of one process and begins anew in another: a moment on a monotonic clock means nothing to another process.
 //! What was waited for and what proves the end is the record's.
 
+mod waits;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bloodraven_failover::detection::Look;
@@ -16,12 +17,13 @@ use bloodraven_types::group::SiteSpec;
 use bloodraven_types::lease::Consented;
 use bloodraven_types::words::{EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::{
-    ConfigDuration, Fact, Group, HolderIdentity, LeaseDuration, LeaseEpoch, LeaseState, MonotonicTime, RunId,
-    ServerUuid, SiteName, SiteRole, WriteLease,
+    ConfigDuration, Fact, Group, HolderIdentity, LeaseDuration, LeaseEpoch, LeaseState, MonotonicTime, ServerUuid,
+    SiteName, SiteRole, WriteLease,
 };
 
+pub use self::waits::Waits;
 use super::ackers;
-use super::latest_probes::{LatestProbes, LossEvidence};
+use super::latest_probes::LossEvidence;
 use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext};
 use crate::common::{prepared, probe};
 
@@ -35,63 +37,6 @@ const LOOK: Duration = Duration::from_millis(300);
 const SEE_FOR_ITSELF: Duration = Duration::from_secs(12);
 /// An authority that takes longer to take is taken anew.
 const AUTHORITY: Duration = Duration::from_secs(5);
-
-/// What this process remembers for the emergencies that it carries out: its waits, by run, and what it sees of the primaries.
-#[derive(Clone, Debug, Default)]
-pub struct Waits {
-    waiters: Arc<Mutex<BTreeMap<RunId, Wait>>>,
-    latest_probes: LatestProbes,
-}
-
-/// One emergency's wait.
-#[derive(Clone, Debug)]
-struct Wait {
-    /// The lost primary that it was begun for.
-    source: Option<SiteName>,
-    waiter: Waiter,
-}
-
-impl Waits {
-    /// No wait yet; losses are compared with these probes.
-    pub fn beside(latest_probes: LatestProbes) -> Self {
-        Self {
-            waiters: Arc::default(),
-            latest_probes,
-        }
-    }
-
-    /// A promoted site that was lost in its turn is asked about anew: what was waited for concerned the primary before it.
-    fn leave_former(&self, given: &GivenCommand<EndLease>) {
-        let run = given.about.run_id;
-        let mut waits = self.lock();
-        // The lease's holder says nothing here: a site that was lost before it was given the lease is not the one that has it.
-        let is_former = waits.get(&run).is_some_and(|wait| wait.source != given.command.source);
-        if given.command.revoked.is_none() && is_former {
-            waits.remove(&run);
-        }
-    }
-
-    fn get(&self, run: RunId) -> Option<Waiter> {
-        self.lock().get(&run).map(|wait| wait.waiter.clone())
-    }
-
-    fn put(&self, given: &GivenCommand<EndLease>, waiter: Waiter) {
-        let mut waits = self.lock();
-        let source = given.command.source.clone();
-        waits.insert(given.about.run_id, Wait { source, waiter });
-        // Runs are made in the order of their ids, so the oldest goes: its wait begins anew if it ever comes back.
-        while waits.len() > MOST_WAITS {
-            waits.pop_first();
-        }
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<RunId, Wait>> {
-        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// More emergencies than one process ever waits for at once.
-const MOST_WAITS: usize = 256;
 
 struct Ending<'a, D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> {
     ctx: &'a StepContext<D, S, C>,

@@ -116,6 +116,11 @@ pub fn is_left_alone(problems: &[SiteProblem]) -> bool {
     has(problems, code::PAUSED) || has(problems, code::UNTIL_CONDITION)
 }
 
+/// Whether the site cannot be promoted for another reason than an administrator's work on it.
+pub fn is_unfit_target(problems: &[SiteProblem]) -> bool {
+    obstacle(problems, SiteJob::Target).is_some() && !is_left_alone(problems)
+}
+
 /// Whether a planned failover needs the site to respond.
 pub fn must_respond(group: &Group, site: &SiteSpec) -> bool {
     site.role.must_answer() && !is_paused(group, &site.name)

@@ -91,6 +91,9 @@ pub(super) fn options_statement(options: &[String]) -> String {
     )
 }
 
+/// A system variable, and the test for a harmful value.
+type VariableCheck<'a> = (&'a str, &'a dyn Fn(&str) -> bool);
+
 struct Server<'a> {
     group: &'a Group,
     site: &'a SiteSpec,
@@ -104,8 +107,8 @@ impl Server<'_> {
     }
 
     /// `name=value` for each of the variables whose value is harmful.
-    fn harmful(&self, checks: &[(&str, &dyn Fn(&str) -> bool)]) -> Vec<String> {
-        let check = |(name, is_harmful): &(&str, &dyn Fn(&str) -> bool)| {
+    fn harmful(&self, checks: &[VariableCheck<'_>]) -> Vec<String> {
+        let check = |(name, is_harmful): &VariableCheck<'_>| {
             self.variable(name)
                 .filter(|value| is_harmful(value))
                 .map(|value| format!("{name}={value}"))

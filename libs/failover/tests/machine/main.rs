@@ -26,6 +26,7 @@ mod durability;
 mod emergency;
 mod every_pair;
 mod fencing;
+mod fitness;
 mod gate;
 mod grant;
 mod healing;

@@ -12,6 +12,7 @@ use bloodraven_types::words::{
 use bloodraven_types::{EmergencyFailover, Group, SiteState, Timestamp};
 
 use super::columns::fields;
+use super::emergency::{cause, known_loss};
 use super::reasons::{Explanation, of_deferral, of_emergency_phase, of_emergency_wait, of_phase, of_reason, of_wait};
 use super::recovery::recovery;
 use super::runbook::{Seen, runbook};
@@ -75,7 +76,13 @@ fn of_sites(group: &Group, told: &str) -> String {
     let mut lines: Vec<(Vec<&str>, &String)> = Vec::new();
     for site in &group.status.sites {
         let said = [&site.message, &site.sidecar_problem, &site.semi_sync_problem];
-        for said in said.into_iter().flatten().filter(|said| !told.contains(*said)) {
+        let problems = site.problems.iter().map(|problem| &problem.message);
+        for said in said
+            .into_iter()
+            .flatten()
+            .chain(problems)
+            .filter(|said| !told.contains(*said))
+        {
             match lines.iter_mut().find(|(_, text)| *text == said) {
                 Some((sites, _)) => sites.push(&site.name),
                 None => lines.push((vec![&site.name], said)),
@@ -241,7 +248,7 @@ fn of_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) -> Strin
     let lost = format!(
         "emergency: {source} was lost {} ({})",
         ago(run.start_time, now),
-        run.cause
+        cause(run)
     );
     if let (Some(result), Some(target)) = (&run.result, &run.target_site) {
         let state = format!("{lost}; {target} was promoted {}", ago(result.completion_time, now));
@@ -251,7 +258,8 @@ fn of_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) -> Strin
         } else {
             "the role has moved"
         };
-        let detail = run.left_behind.as_ref().map(|set| format!("left behind: {set}"));
+        let left_behind = run.left_behind.as_ref().map(|set| format!("left behind: {set}"));
+        let detail = known_loss(run).map(|loss| format!("lost: {loss}")).or(left_behind);
         return block(&state, why, detail.as_deref(), &next);
     }
     let Some(reason) = run.wait_reason else {

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use bloodraven_types::words::Durability;
+
 use super::faults::{ActiveStep, Scope};
 use super::{Abort, Episode};
 use crate::soak::advice::{self, Names};
@@ -24,7 +26,7 @@ impl Episode<'_> {
         self.log(format!("no commit for {:?}; reading the status", self.outage_limit()));
         let messages = self.bed.group.latest().messages();
         let mut tried = Vec::new();
-        if self.follow_advice(&mut tried).await? {
+        if self.follow_advice(&mut tried).await? || self.give_up_semi_sync().await? {
             return Ok(());
         }
         let diagnosis = self.diagnosis().await?;
@@ -118,6 +120,17 @@ impl Episode<'_> {
             }
         }
         Ok(false)
+    }
+
+    /// Sets `Async` if the product suggests that. It weakens the guarantees, so it comes last. Returns whether a commit succeeded.
+    async fn give_up_semi_sync(&mut self) -> anyhow::Result<bool> {
+        if !self.is_semi_sync() || !advice::suggests_async(&self.diagnosis().await?) {
+            return Ok(false);
+        }
+        self.log("setting spec.durability to Async, as the status suggests");
+        self.bed.patch_durability(Durability::Async).await?;
+        self.durability = Durability::Async;
+        self.wait_for_commit(self.outage_limit()).await
     }
 
     /// The inner error is the plugin's output when it refuses.

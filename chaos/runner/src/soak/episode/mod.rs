@@ -76,6 +76,8 @@ struct Episode<'a> {
     /// Servers that have exited without being killed by the test, and since when.
     exited_servers: BTreeMap<String, Instant>,
     has_accepted_loss: bool,
+    /// The plan's, until the administrator follows the advice to change it.
+    durability: Durability,
     /// Whether the conditions had to be undone to restore writes. The remaining rounds are skipped then.
     has_undone_conditions: bool,
     outcome: Outcome,
@@ -93,6 +95,7 @@ pub(super) async fn run(bed: &Testbed, plan: &Plan, slack: Duration) -> Outcome 
         last_controller_outage: started,
         exited_servers: BTreeMap::new(),
         has_accepted_loss: false,
+        durability: plan.durability,
         has_undone_conditions: false,
         outcome: Outcome {
             started,
@@ -217,7 +220,7 @@ impl Episode<'_> {
     }
 
     fn is_semi_sync(&self) -> bool {
-        self.plan.durability == Durability::SemiSync
+        self.durability == Durability::SemiSync
     }
 
     /// Keeps the first violation of each oracle.

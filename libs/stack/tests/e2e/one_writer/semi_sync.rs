@@ -12,7 +12,7 @@ use mysql_async::prelude::Queryable as _;
 use crate::one_writer::scene::{
     COPY, FIRST, PATIENCE, SECOND, Scene, TestResult, lossless_emergency, mysqld, options, play,
 };
-use crate::support::writable_sites;
+use crate::support::{plugin, writable_sites};
 
 /// How many acknowledged writes wait in the relay log.
 const UNAPPLIED: u64 = 200;
@@ -65,6 +65,9 @@ fn semi_sync(hint: &str) -> StackOptions {
 /// Leaves the second site as the only one that acknowledges, and lets it receive writes that it cannot apply while the session lives.
 async fn hold_applier(scene: &Scene) -> TestResult<Conn> {
     scene.stack.lab().kill(&mysqld(COPY)).await?;
+    // A site that is down counts as an acknowledger until it is paused.
+    let (code, output) = plugin(&scene.stack, &["pause", "orders", COPY]).await?;
+    assert_eq!(code, Some(0), "{output}");
     let alone = |group: &Group| {
         let ackers = group.status.semi_sync.as_ref().map(|status| &status.ackers);
         let acknowledges = |name: &str| ackers.is_some_and(|ackers| ackers.iter().any(|site| site.as_str() == name));

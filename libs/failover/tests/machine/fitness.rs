@@ -1,0 +1,228 @@
+//! The assessment of each site's fitness: harmful settings, what is remembered after them, lag, and commits that hang.
+
+use std::time::Duration;
+
+use bloodraven_failover::fitness::settings::{Settings, assess};
+use bloodraven_failover::fitness::{self, Inspection, Tracker, code};
+use bloodraven_failover::reclone::{self, Asked};
+use bloodraven_types::annotation::ACCEPTED_DATA;
+use bloodraven_types::fitness::{SiteJob, SiteProblem};
+use bloodraven_types::inspection::{CommitActivity, CommitWait, ServerSettings, WaitingCommit};
+use bloodraven_types::{Group, RecloneRequest};
+
+use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, servers, site};
+
+/// A topology manager that polls one group.
+struct Monitor {
+    group: Group,
+    tracker: Tracker,
+    seconds: u32,
+}
+
+impl Monitor {
+    fn new() -> Self {
+        let group = groups::orders();
+        let tracker = Tracker::new(&group);
+        Self {
+            group,
+            tracker,
+            seconds: 0,
+        }
+    }
+
+    /// Replaces the process, which keeps only the status.
+    fn restart(&mut self) {
+        self.tracker = Tracker::new(&self.group);
+    }
+
+    /// Polls a site that has executed the primary's first `count` transactions, and writes the status.
+    fn poll(&mut self, name: &str, count: u32, settings: ServerSettings, waiting: Option<CommitWait>) {
+        let (now, monotonic) = (at(self.seconds.into()), Duration::from_secs(self.seconds.into()));
+        let mut observation = if name == IAD {
+            servers::primary(name)
+        } else {
+            servers::replica(name)
+        };
+        observation.gtid_executed = gtids(IAD, &format!("1-{count}"));
+        let mut commits = CommitActivity::default();
+        commits.gtid_executed.clone_from(&observation.gtid_executed);
+        commits.waiting = waiting.map(|cause| WaitingCommit::new(7, cause));
+        let inspection = Inspection {
+            commits,
+            settings: Some(settings),
+        };
+        self.tracker
+            .observed(&self.group, &site(name), &observation, now, monotonic);
+        self.tracker
+            .inspected(&self.group, &site(name), inspection, now, monotonic);
+        let group = self.group.clone();
+        for spec in &group.spec.sites {
+            self.tracker
+                .describe(&group, spec, groups::status_of(&mut self.group, spec.name.as_str()));
+        }
+    }
+
+    fn poll_healthy(&mut self, name: &str, count: u32) {
+        self.poll(name, count, ServerSettings::default(), None);
+    }
+
+    fn codes(&self, name: &str) -> Vec<String> {
+        let problems = fitness::recorded(&self.group, &site(name));
+        problems.into_iter().map(|problem| problem.code).collect()
+    }
+
+    fn is_failover_due(&self) -> bool {
+        let stall = self.tracker.stalled_primary();
+        stall.is_some_and(|(_, stall)| stall.exceeds_limit(&self.group))
+    }
+}
+
+fn filtered() -> ServerSettings {
+    let mut settings = ServerSettings::default();
+    settings
+        .replication_filters
+        .push("REPLICATE_IGNORE_DB=(audit)".to_owned());
+    settings
+}
+
+fn problems_of(name: &str, settings: ServerSettings) -> Vec<SiteProblem> {
+    let group = groups::orders();
+    let all = Settings::from([(site(name), settings)]);
+    assess(&group, group.site(&site(name)).unwrap(), &all, Some(&site(IAD)))
+}
+
+/// Every variable that lets a server skip or hide changes rules a candidate out and is named, and its safe value does not.
+#[test]
+fn harmful_variables_rule_out_a_candidate() {
+    let cases = [
+        ("replica_skip_errors", "1062", "OFF"),
+        ("replica_exec_mode", "IDEMPOTENT", "STRICT"),
+        ("replica_type_conversions", "ALL_LOSSY,ALL_SIGNED", "ALL_NON_LOSSY"),
+        ("sql_replica_skip_counter", "1", "0"),
+        ("init_connect", "SET SQL_LOG_BIN = 0", "SET NAMES utf8mb4"),
+        ("log_replica_updates", "OFF", "ON"),
+        ("binlog_format", "STATEMENT", "ROW"),
+        ("binlog_error_action", "IGNORE_ERROR", "ABORT_SERVER"),
+        ("server_id", "0", "2"),
+    ];
+    for (name, harmful, safe) in cases {
+        let with = |value: &str| {
+            let mut settings = ServerSettings::default();
+            settings.variables.insert(name.to_owned(), value.to_owned());
+            problems_of(PDX, settings)
+        };
+        assert_eq!(with(safe), [], "{name}={safe}");
+        let problems = with(harmful);
+        let problem = fitness::obstacle(&problems, SiteJob::Target).expect(name);
+        assert!(problem.message.contains(name), "{problem:?}");
+    }
+}
+
+/// A filter rules out only the jobs that the site's role can have.
+#[test]
+fn a_filter_affects_each_role_differently() {
+    let jobs = |name| problems_of(name, filtered()).remove(0).unfit_for;
+    assert!(jobs(PDX).contains(&SiteJob::Target));
+    assert_eq!(jobs(FRA), [SiteJob::Acknowledger, SiteJob::Donor]);
+    assert_eq!(jobs(AMS), [SiteJob::Donor]);
+}
+
+/// A removed filter is remembered, also by the next process, until the data is accepted; that does not cover a later filter.
+#[test]
+fn a_removed_filter_is_remembered_until_the_data_is_accepted() {
+    let mut monitor = Monitor::new();
+    monitor.poll_healthy(PDX, 5);
+    monitor.poll(PDX, 9, filtered(), None);
+    monitor.restart();
+    monitor.poll_healthy(PDX, 9);
+    monitor.restart();
+    monitor.poll_healthy(PDX, 10);
+    assert_eq!(monitor.codes(PDX), [code::DATA_MAY_DIFFER]);
+
+    let accepted = format!("{PDX}={}", at(0));
+    monitor.group.annotations.insert(ACCEPTED_DATA.to_owned(), accepted);
+    monitor.poll_healthy(PDX, 10);
+    assert!(monitor.codes(PDX).is_empty());
+
+    monitor.poll(PDX, 11, filtered(), None);
+    monitor.poll_healthy(PDX, 11);
+    assert_eq!(monitor.codes(PDX), [code::DATA_MAY_DIFFER]);
+}
+
+/// A filter under which no transaction was applied leaves nothing behind.
+#[test]
+fn an_unused_filter_is_forgotten() {
+    let mut monitor = Monitor::new();
+    monitor.poll_healthy(PDX, 5);
+    monitor.poll(PDX, 5, filtered(), None);
+    monitor.poll_healthy(PDX, 5);
+    assert!(monitor.codes(PDX).is_empty());
+}
+
+/// After a reset of the primary its replicas stay unfit, even when it has passed its old transaction number.
+#[test]
+fn a_reset_of_the_primary_outlasts_its_old_number() {
+    let mut monitor = Monitor::new();
+    monitor.poll_healthy(IAD, 300);
+    monitor.poll_healthy(PDX, 300);
+    monitor.poll_healthy(IAD, 2);
+    monitor.poll_healthy(IAD, 500);
+    monitor.poll_healthy(PDX, 500);
+    assert_eq!(monitor.codes(IAD), [code::HISTORY_SHRANK]);
+    assert_eq!(monitor.codes(PDX), [code::SOURCE_HISTORY_SHRANK]);
+}
+
+/// A replica that receives nothing becomes stale after `maxDataLossSeconds`, and recovers when it catches up.
+#[test]
+fn a_replica_that_receives_nothing_becomes_stale() {
+    let mut monitor = Monitor::new();
+    monitor.group.spec.replication.max_data_loss_seconds = Some(30);
+    for (seconds, count, is_stale) in [(0, 5, false), (30, 5, false), (31, 5, true), (32, 9, false)] {
+        monitor.seconds = seconds;
+        monitor.poll_healthy(IAD, 9);
+        monitor.poll_healthy(PDX, count);
+        assert_eq!(monitor.codes(PDX) == [code::STALE], is_stale, "after {seconds} s");
+    }
+}
+
+/// A waiting commit leads to a failover only if no commit completes for the whole limit, and never under a global read lock.
+#[test]
+fn only_a_lasting_stall_leads_to_a_failover() {
+    for (cause, progress, is_due) in [
+        (CommitWait::Storage, 0, true),
+        (CommitWait::Acknowledgement, 0, true),
+        (CommitWait::Storage, 1, false),
+        (CommitWait::GlobalLock, 0, false),
+    ] {
+        let mut monitor = Monitor::new();
+        for seconds in 0..=10 {
+            assert!(!monitor.is_failover_due(), "{cause:?} before {seconds} s");
+            monitor.seconds = seconds;
+            monitor.poll(IAD, 5 + seconds * progress, ServerSettings::default(), Some(cause));
+        }
+        assert_eq!(monitor.is_failover_due(), is_due, "{cause:?}");
+        assert_eq!(
+            monitor.codes(IAD) == [code::COMMITS_BLOCKED],
+            progress == 0,
+            "{cause:?}"
+        );
+    }
+}
+
+/// A reclone is refused when its only donor is a primary whose commits hang, since the clone would wait for them.
+#[test]
+fn a_blocked_primary_is_no_donor() {
+    let mut monitor = Monitor::new();
+    for seconds in [0, 2] {
+        monitor.seconds = seconds;
+        monitor.poll(IAD, 5, ServerSettings::default(), Some(CommitWait::Acknowledgement));
+    }
+    let request = RecloneRequest::parse("pdx:confirm=orders").unwrap();
+    let mut ask = |has_replica: bool| {
+        groups::status_of(&mut monitor.group, AMS).replicating = false;
+        groups::status_of(&mut monitor.group, FRA).replicating = has_replica;
+        reclone::judge(&monitor.group, &request, "topology-manager 1")
+    };
+    assert!(matches!(ask(false), Asked::Refuse(cause) if cause.contains("Async")));
+    assert!(matches!(ask(true), Asked::Begin));
+}
