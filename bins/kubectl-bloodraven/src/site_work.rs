@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bloodraven_failover::{durability, fitness};
 use bloodraven_types::annotation::{ACCEPTED_DATA, PAUSED_SITES};
-use bloodraven_types::{Group, SiteName, SiteState};
+use bloodraven_types::{EmergencyFailover, Group, SiteName};
 
 use crate::api::{Server, Written};
 use crate::args::OneSite;
@@ -56,7 +56,7 @@ pub(crate) fn pause(group: &Group, site: &SiteName) -> Result<Change, String> {
             "{site} is the primary; first move the role: kubectl bloodraven promote {name} SITE"
         ));
     }
-    if would_block_commits(group, site) {
+    if durability::is_acknowledging(group, site) && durability::lacks_ackers_without(group, site) {
         return Err(format!(
             "without {site} too few sites would acknowledge commits (spec.semiSync.waitCount is {}); repair another site, or {}",
             group.spec.semi_sync.wait_count,
@@ -102,12 +102,26 @@ pub(crate) fn accept_data(group: &Group, site: &SiteName) -> Result<Change, Stri
     let mut accepted = fitness::annotations::accepted_data(group);
     accepted.insert(site.as_str(), latest);
     let entries: Vec<String> = accepted.iter().map(|(site, time)| format!("{site}={time}")).collect();
+    // The site's recovery state is assessed again only when there is a primary.
+    let next = if group
+        .status
+        .emergency
+        .as_deref()
+        .is_some_and(EmergencyFailover::is_live)
+    {
+        format!(
+            ". The emergency failover may still need: kubectl bloodraven choose {} {site} --accept-loss",
+            group.key.name
+        )
+    } else {
+        String::new()
+    };
     let codes: Vec<&str> = remembered.iter().map(|problem| problem.code.as_str()).collect();
     Ok(Change {
         annotation: ACCEPTED_DATA,
         value: entries.join(","),
         report: format!(
-            "the data of {site} is accepted despite {}; a failover to it loses any rows that it lacks",
+            "the data of {site} is accepted despite {}; a failover to it loses any rows that it lacks{next}",
             codes.join(", ")
         ),
     })
@@ -127,24 +141,6 @@ fn check_exists(group: &Group, site: &SiteName) -> Result<(), String> {
         .site(site)
         .map(drop)
         .ok_or_else(|| format!("{} has no site {site}; it has {}", group.key, names.join(", ")))
-}
-
-/// Whether the site is one of the last that acknowledge the primary's commits.
-fn would_block_commits(group: &Group, site: &SiteName) -> bool {
-    let acknowledges = |name: &SiteName| {
-        group
-            .site(name)
-            .is_some_and(|site| durability::is_acker(&group.spec, site))
-            && !fitness::is_paused(group, name)
-            && fitness::status_of(group, name)
-                .is_some_and(|status| status.state == SiteState::ReadOnly && status.replicating)
-    };
-    let others = group
-        .spec
-        .sites
-        .iter()
-        .filter(|other| other.name != *site && acknowledges(&other.name));
-    acknowledges(site) && others.count() < group.spec.semi_sync.wait_count as usize
 }
 
 #[cfg(test)]

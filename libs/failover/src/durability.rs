@@ -140,6 +140,24 @@ pub fn can_follow(status: &SiteStatus) -> bool {
     }
 }
 
+/// Whether the status shows the site replicating and able to acknowledge.
+pub fn is_acknowledging(group: &Group, site: &SiteName) -> bool {
+    group.site(site).is_some_and(|site| is_acker(&group.spec, site))
+        && !fitness::is_paused(group, site)
+        && fitness::status_of(group, site)
+            .is_some_and(|status| status.state == SiteState::ReadOnly && status.replicating)
+}
+
+/// Whether commits would wait if this site did not acknowledge.
+pub fn lacks_ackers_without(group: &Group, site: &SiteName) -> bool {
+    let others = group
+        .spec
+        .sites
+        .iter()
+        .filter(|other| other.name != *site && is_acknowledging(group, &other.name));
+    others.count() < wait_count(&group.spec).unwrap_or_default() as usize
+}
+
 /// The command that lets a primary commit without acknowledgements, as the end of a message.
 pub fn async_advice(group: &Group) -> String {
     format!(

@@ -26,6 +26,7 @@ use bloodraven_types::words::{ConvergenceReason, ConvergenceState, ReclonePhase,
 use bloodraven_types::{Group, Reclone, RecloneRequest, ServerUuid, SiteName, Timestamp, annotation};
 
 use crate::claim::{self, Claim};
+use crate::durability;
 use crate::fitness::{self, code};
 use crate::judge::{Answer, Answers};
 
@@ -128,14 +129,24 @@ pub fn judge(group: &Group, request: &RecloneRequest, owner: &str) -> Asked {
     owned(group, owner).unwrap_or(Asked::Begin)
 }
 
-/// A donor waits for its commits in progress, so a clone from a primary whose commits hang never finishes.
+/// A donor waits for its commits in progress, so a clone from a primary whose commits hang never finishes. Under `SemiSync` the clone itself
+/// may be what makes them hang.
 fn blocked_donor(group: &Group, primary: &SiteName, recipient: &SiteName) -> Option<String> {
-    let stall = fitness::find(&fitness::status_of(group, primary)?.problems, code::COMMITS_BLOCKED)?;
     let has_other_donor = group.spec.sites.iter().any(|site| {
         site.name != *recipient
             && fitness::is_fit(group, &site.name, SiteJob::Donor)
             && fitness::status_of(group, &site.name).is_some_and(|status| status.replicating)
     });
+    if durability::lacks_ackers_without(group, recipient)
+        && (!has_other_donor || durability::is_acknowledging(group, recipient))
+    {
+        return Some(format!(
+            "too few other sites acknowledge commits, so commits and the clone would wait for each other; repair another site, or until the \
+             clone is done {}",
+            durability::async_advice(group)
+        ));
+    }
+    let stall = fitness::find(&fitness::status_of(group, primary)?.problems, code::COMMITS_BLOCKED)?;
     (!has_other_donor).then(|| {
         format!(
             "\"{primary}\" is the only donor, and a clone would wait for it: {}",

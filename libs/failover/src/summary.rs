@@ -19,6 +19,9 @@ use crate::fitness::{self, code};
 use crate::step::{Step, Verdict, Write};
 use crate::{healing, roles};
 
+/// Shorter waits of an emergency failover are part of its normal course.
+const STUCK_AFTER: std::time::Duration = std::time::Duration::from_secs(3);
+
 /// What is found of one condition.
 struct Finding {
     holds: bool,
@@ -32,7 +35,7 @@ type Known<'a> = (&'a SiteSpec, &'a SiteStatus);
 /// The status with its summary as the object shows it now; none when it says so already. A run that owns the sites writes the
 /// summary with its own record, so nothing is written beside it.
 pub fn due(group: &Group, now: Timestamp) -> Option<GroupStatus> {
-    if is_owned(group) {
+    if is_owned(group) && !is_emergency_stuck(group, now) {
         return None;
     }
     let now = now.whole_seconds();
@@ -67,6 +70,13 @@ fn is_owned(group: &Group) -> bool {
         Claim::Other { kind, .. } => matches!(kind, ClaimKind::Emergency | ClaimKind::Recovery),
         Claim::Free | Claim::Held { .. } => false,
     }
+}
+
+/// An emergency failover that waits writes nothing, so it would leave the summary as it was.
+fn is_emergency_stuck(group: &Group, now: Timestamp) -> bool {
+    let run = group.status.emergency.as_deref().filter(|run| run.is_live());
+    run.and_then(|run| run.wait_time)
+        .is_some_and(|since| now >= since.after(STUCK_AFTER))
 }
 
 /// Whether the summary is kept on this object: then a run's own writes carry it along.

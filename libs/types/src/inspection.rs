@@ -21,8 +21,11 @@ pub struct ServerSettings {
     pub unusable_credentials: Option<String>,
     /// How many `RESET` statements the server has run since it started (`Com_reset`).
     pub reset_count: u64,
-    /// Whether `gtid_purged` is not empty.
-    pub has_purged: bool,
+    /// `gtid_purged`.
+    pub purged: String,
+    /// The first events of the oldest binary log, which only a purge or a reset replaces. Read only while nothing was purged and there is
+    /// no channel; empty otherwise.
+    pub first_events: Vec<String>,
     /// The state of the guard; absent in a group without a write lease.
     pub guard: Option<GuardObservation>,
 }

@@ -16,6 +16,10 @@ pub(crate) const LABELS: &[(&str, &[&str])] = &[
         "bloodraven_replication_lag_seconds",
         &["namespace", "group", "site", "role"],
     ),
+    (
+        "bloodraven_replication_delay_seconds",
+        &["namespace", "group", "site", "role"],
+    ),
     ("bloodraven_site_unfit", &["namespace", "group", "site", "role"]),
     ("bloodraven_run_in_flight", &["namespace", "group", "kind"]),
     ("bloodraven_site_fences_total", &["namespace", "group", "site", "cause"]),

@@ -287,8 +287,8 @@ pub(crate) const fn of_emergency_wait(reason: EmergencyWaitReason) -> Explanatio
             "start the sidecar beside that candidate's mysqld, and see that its endpoint is reached",
         ),
         EmergencyWaitReason::IncomparableCandidates => says(
-            "each candidate has transactions that another one has not, so that any choice loses some",
-            "choose the site whose transactions are to stay",
+            "every candidate lacks transactions or may have incomplete data, so any choice may lose writes",
+            "bring the former primary back, or choose the site whose data is to stay",
         ),
         EmergencyWaitReason::SiteWritable => says(
             "a site takes writes, and no second one is opened beside it",
@@ -299,8 +299,8 @@ pub(crate) const fn of_emergency_wait(reason: EmergencyWaitReason) -> Explanatio
             "mend its applier by what the detail says, or accept the loss by choosing another site",
         ),
         EmergencyWaitReason::AckersSilent => says(
-            "acknowledged writes may be on silent sites only",
-            "bring one of the named sites back, or accept the loss by choosing a site",
+            "too few acknowledging sites are available: acknowledged writes may be missing, or a new primary could not commit",
+            "bring one of the named sites back, or run the command under Detail",
         ),
         EmergencyWaitReason::InvalidGTID => says(
             "a candidate's GTID set cannot be parsed, so that it is not known what it has",

@@ -1,12 +1,15 @@
 //! The survey: every site and every candidate's sidecar, live and all at once.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
+use crate::common::time::timeout;
 use bloodraven_failover::detection::Look;
+use bloodraven_failover::durability;
 use bloodraven_failover::fitness::settings::assess;
 use bloodraven_failover::gtids::received;
-use bloodraven_ports::{Clock, Database, GroupStore, ServerObservation, Sidecars};
+use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, ServerAddress, ServerObservation, Sidecars};
 use bloodraven_types::emergency::{Consent, SurveyAnswer, SurveyCandidates, Surveyed, SurveyedSite};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{ConfigDuration, Fact, Group, SiteRole};
@@ -20,6 +23,8 @@ use crate::common::{inspection, probe};
 const PATIENCE: Duration = Duration::from_secs(1);
 /// How long a site may take to report its settings. For a slower one the recorded problems apply.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The errors for a locked account and for an expired password.
+const UNUSABLE_ACCOUNT: [u16; 3] = [3118, 1820, 1862];
 /// Before a look that follows one which came to nothing.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -56,6 +61,8 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
             answer: answer(look),
             consent,
             problems: None,
+            purged: None,
+            replication_login_error: None,
             source_delay_seconds: delay.filter(|delay| *delay > 0),
         }
     });
@@ -67,17 +74,44 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
         .zip(&sites)
         .filter_map(|(site, surveyed)| matches!(surveyed.answer, SurveyAnswer::Answered { .. }).then_some(site))
         .collect();
-    let settings = inspection::settings_of(ctx, &group, responding.into_iter(), SETTINGS_TIMEOUT).await;
+    let logins = responding
+        .iter()
+        .map(|site| async { Some((&site.name, replication_login_error(ctx, &group, site).await?)) });
+    let (settings, logins) = futures::join!(
+        inspection::settings_of(ctx, &group, responding.iter().copied(), SETTINGS_TIMEOUT),
+        futures::future::join_all(logins)
+    );
+    let mut login_errors: BTreeMap<_, _> = logins.into_iter().flatten().collect();
     for (site, surveyed) in group.spec.sites.iter().zip(&mut sites) {
         let primary = run.and_then(|run| run.source_site.as_ref());
         surveyed.problems = settings
             .contains_key(&site.name)
             .then(|| assess(&group, site, &settings, primary));
+        surveyed.purged = settings.get(&site.name).map(|settings| settings.purged.clone());
+        surveyed.replication_login_error = login_errors.remove(&site.name);
     }
     if cancel.is_set() {
         return Err(Refused::Cancelled);
     }
     Ok(Fact::Surveyed(Surveyed { sites }))
+}
+
+/// Why a candidate would get no acknowledgements. Other login errors prove nothing, since the account may be limited to the replicas' hosts.
+async fn replication_login_error<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    site: &SiteSpec,
+) -> Option<String> {
+    durability::wait_count(&group.spec).filter(|_| site.role == SiteRole::PrimaryCandidate)?;
+    let address = ServerAddress::client(site);
+    let error = timeout(
+        &ctx.clock,
+        SETTINGS_TIMEOUT,
+        ctx.sessions.try_replication_login(&address),
+    )
+    .await?
+    .err()?;
+    matches!(&error, DatabaseError::Refused { code, .. } if UNUSABLE_ACCOUNT.contains(code)).then(|| error.to_string())
 }
 
 /// What a site's server and its sidecar answer. No site is promoted whose server is silent, so its sidecar is not waited for: it went with
@@ -131,6 +165,9 @@ async fn consent<X: Sidecars>(
         SiteRole::PrimaryCandidate if !group.spec.write_lease.enabled => return Consent::NotNeeded,
         SiteRole::PrimaryCandidate => {}
     }
+    if let Some(detail) = would_lose_lease_again(sidecars, group, site).await {
+        return Consent::Missing { detail };
+    }
     match sidecars.consent(&group.key, site, given.command.lease_epoch).await {
         Ok(consented) if consented.epoch >= given.command.lease_epoch => Consent::Given {
             // The sidecar measured on its own clock, so its promise gets a twentieth of it for clocks of different speeds.
@@ -143,6 +180,20 @@ async fn consent<X: Sidecars>(
             detail: error.to_string(),
         },
     }
+}
+
+/// The problem of a sidecar whose server has lost the lease right after an emergency failover opened it. A sidecar that cannot reach the API
+/// server still consents, so without this check its server would be opened and fenced over and over.
+async fn would_lose_lease_again<X: Sidecars>(sidecars: &X, group: &Group, site: &SiteSpec) -> Option<String> {
+    let run = group.status.emergency.as_deref()?;
+    if !bloodraven_failover::emergency::was_just_opened(group, run, &site.name) {
+        return None;
+    }
+    let status = sidecars.status(&group.key, site).await.ok()?;
+    let problem = status.problems.first()?;
+    Some(format!(
+        "its sidecar could not keep the write lease, and is still not ready: {problem}"
+    ))
 }
 
 #[cfg(test)]

@@ -114,9 +114,15 @@ fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName
         None => set.clone(),
     };
     if by_name.is_none()
-        && let Some(waiting) = avoidable_loss(assessments, best, &reached)
+        && let Some(waiting) = avoidable_loss(group, assessments, best, &reached)
     {
-        return Choice::Wait(waiting);
+        // The reason records the failed fetch. With another one it would be repeated, and the advice would show only between attempts.
+        let reason = if was_tried {
+            EmergencyWaitReason::RelayNotApplied
+        } else {
+            waiting.reason
+        };
+        return wait(reason, waiting.detail);
     }
     if by_name.is_none() {
         let supplier = rest
@@ -191,10 +197,20 @@ fn lacks_ackers(group: &Group, assessments: &[Assessment<'_>], target: &Assessme
     let others = assessments
         .iter()
         .filter(|other| other.site.site != target.site.site && other.site.role.may_acknowledge());
+    let purged: GtidSet = target
+        .site
+        .purged
+        .as_deref()
+        .and_then(|set| set.parse().ok())
+        .unwrap_or_default();
     let obstacle = |other: &Assessment<'_>| {
         let site = group.site(&other.site.site)?;
         let cause = if other.all.is_none() {
             "is unreachable"
+        } else if let Some(error) = &target.site.replication_login_error {
+            error
+        } else if other.all.as_ref().is_some_and(|all| !all.contains(&purged)) {
+            "lacks transactions that the candidate has purged from its binary logs"
         } else if is_blocked_source(group, other) {
             "could not commit"
         } else if durability::could_acknowledge(group, site, &other.problems) {
@@ -272,7 +288,7 @@ fn preference(group: &Group, assessment: &Assessment<'_>) -> (u8, usize, usize) 
 }
 
 /// Whether the emergency before this one has opened this site so shortly before. After a planned failover a restart is the likelier cause.
-fn was_just_opened(group: &Group, run: &EmergencyFailover, site: &SiteName) -> bool {
+pub fn was_just_opened(group: &Group, run: &EmergencyFailover, site: &SiteName) -> bool {
     let Ok(Some(last)) = history::failover_record(group) else {
         return false;
     };
@@ -304,7 +320,12 @@ fn was_too_slow(run: &EmergencyFailover, assessment: &Assessment<'_>) -> bool {
 
 /// A candidate that answers but cannot be promoted now may have what the best one has not: then it is waited for, with the
 /// loss named. What only a site has that is never promoted cannot be had by waiting.
-fn avoidable_loss(assessments: &[Assessment<'_>], best: &Assessment<'_>, set: &GtidSet) -> Option<EmergencyWaiting> {
+fn avoidable_loss(
+    group: &Group,
+    assessments: &[Assessment<'_>],
+    best: &Assessment<'_>,
+    set: &GtidSet,
+) -> Option<EmergencyWaiting> {
     assessments.iter().find_map(|assessment| {
         let reason = match assessment.reason? {
             Unpromotable::ConsentMissing | Unpromotable::PromiseRunning => EmergencyWaitReason::ConsentMissing,
@@ -325,10 +346,11 @@ fn avoidable_loss(assessments: &[Assessment<'_>], best: &Assessment<'_>, set: &G
         }
         let why = assessment.detail.as_deref().unwrap_or("it cannot be promoted now");
         let detail = format!(
-            "\"{}\" has {} that \"{}\" has not, and {why}",
+            "\"{}\" has {} that \"{}\" has not, and {why}; {}",
             assessment.site.site,
             counted(&lost),
-            best.site.site
+            best.site.site,
+            choose_advice(group, best)
         );
         Some(EmergencyWaiting { reason, detail })
     })

@@ -111,7 +111,14 @@ pub fn rivals(group: &Group, waited: Duration) -> Vec<(&SiteSpec, bool)> {
     }
     let is_due = |candidate: &&CandidateStatus| match candidate.reason {
         Some(Unpromotable::Silent | Unpromotable::LessPreferred) if !run.commits_blocked => true,
-        Some(Unpromotable::ConsentMissing | Unpromotable::PromiseRunning) => waited >= RECONSIDER_AFTER,
+        // A fetch from that site ends by itself. Interrupting it would only start it again.
+        Some(Unpromotable::ConsentMissing | Unpromotable::PromiseRunning) => {
+            waited >= RECONSIDER_AFTER
+                && run
+                    .relay
+                    .as_ref()
+                    .is_none_or(|relay| relay.from_site.as_ref() != Some(&candidate.name))
+        }
         Some(Unpromotable::Silent | Unpromotable::LessPreferred) => Some(&candidate.name) != run.source_site.as_ref(),
         Some(
             Unpromotable::Role

@@ -128,7 +128,9 @@ fn untold(site: &SiteName, assessment: Option<&Assessment<'_>>) -> String {
             "{site} (its server has started anew and lacks {} that it had received)",
             counted(&assessment.remembered.missing)
         ),
-        Some(_) => format!("{site} (its server has started anew, and what it had received and not applied is gone)"),
+        Some(_) => format!(
+            "{site} (its server or its receiver was restarted and has not reached a source since, so its relay log may be incomplete)"
+        ),
         None => site.to_string(),
     }
 }

@@ -28,7 +28,7 @@ use crate::summary::summarised;
 
 pub use crate::claim::{check_claimed_emergency as check_claimed, holds_claim};
 pub use assessment::obstacle_to_promotion;
-pub use choice::{Choice, Selection, choose};
+pub use choice::{Choice, Selection, choose, was_just_opened};
 pub use choosing::{chosen_site, rivals};
 pub use known::has_parted;
 pub use record::{Illegal, Input};

@@ -96,6 +96,20 @@ impl Memory {
         self.remember(subject, problem, None);
     }
 
+    /// Records that the site has executed GTIDs of the primary that the primary has not assigned yet.
+    pub(super) fn ran_ahead(&mut self, subject: Subject<'_>) {
+        if self.problems.iter().any(is_remembered) {
+            return;
+        }
+        let message = format!(
+            "it had GTIDs of the primary before the primary assigned them (SET gtid_purged, or injected transactions), so it skips the real \
+             transactions; {}",
+            subject.fix()
+        );
+        let problem = SiteProblem::new(code::DATA_MAY_DIFFER, &[Target, Acknowledger, Donor], message);
+        self.remember(subject, problem, None);
+    }
+
     /// The site was promoted, so its data is the group's. Only changes that its replicas never received remain a problem.
     pub(super) fn became_primary(&mut self) {
         self.problems

@@ -14,6 +14,7 @@ pub mod annotations;
 mod memory;
 pub mod planned;
 mod receive_lag;
+mod reuse;
 pub mod settings;
 mod stall;
 mod tracker;

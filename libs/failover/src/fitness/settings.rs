@@ -42,6 +42,7 @@ pub fn assess(group: &Group, site: &SiteSpec, all: &Settings, primary: Option<&S
         return problems;
     }
     let others = [
+        server.read_only(),
         server.channels(),
         server.credentials(),
         server.conflict(all, primary),
@@ -203,6 +204,19 @@ impl Server<'_> {
                 harmful.join(", ")
             );
             SiteProblem::new(code::BINLOG_UNUSABLE, self.jobs_of_unreliable_source(), message)
+        })
+    }
+
+    /// Settings under which writes fail although `read_only` is off.
+    fn read_only(&self) -> Option<SiteProblem> {
+        let harmful = self.harmful(&[
+            ("transaction_read_only", &|value| value == "ON"),
+            ("innodb_read_only", &|value| value == "ON"),
+            ("innodb_force_recovery", &|value| value != "0"),
+        ]);
+        (!harmful.is_empty()).then(|| {
+            let message = format!("writes fail with {}; restore the default", harmful.join(", "));
+            SiteProblem::new(code::COMMITS_BLOCKED, &[Target, Replica], message)
         })
     }
 

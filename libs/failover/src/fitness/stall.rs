@@ -91,7 +91,8 @@ impl Stall {
     pub(crate) fn message(&self, group: &Group) -> String {
         if self.cause == CommitWait::Acknowledgement {
             format!(
-                "commits wait for semi-sync acknowledgements that do not arrive; restore replication from this site, or {}",
+                "commits wait for semi-sync acknowledgements that do not arrive; restore replication from this site. A statement such as ALTER USER \
+                 would wait there too and block all logins, so before running one, or if replication cannot be restored, {}",
                 crate::durability::async_advice(group)
             )
         } else if self.cause == CommitWait::GlobalLock {

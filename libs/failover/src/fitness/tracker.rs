@@ -12,6 +12,7 @@ use bloodraven_types::{Group, ServerUuid, SiteName, SiteState, Timestamp};
 
 use super::memory::{Memory, Subject};
 use super::receive_lag::PrimaryHistory;
+use super::reuse::{Lead, LogIdentity};
 use super::settings::{Settings, assess, skips_changes};
 use super::stall::Stall;
 use super::{annotations, code, find, has, is_remembered, status_of};
@@ -49,8 +50,9 @@ struct Site {
     inherited: Vec<SiteProblem>,
     stall: Option<Stall>,
     unguarded_probes: u32,
-    /// `Com_reset` at the last inspection, if the server was a primary without a channel then.
-    reset_count: Option<u64>,
+    /// From the last inspection, if the server was a primary without a channel then.
+    log: Option<LogIdentity>,
+    lead: Lead,
     /// When the site was first seen further behind than `maxDataLossSeconds`.
     stale_since: Option<Timestamp>,
 }
@@ -134,6 +136,10 @@ impl Tracker {
         if has_shrunk && !is_writable {
             site.memory.history_shrank(subject, false);
         }
+        if site.lead.is_proven_by(&executed) {
+            site.memory.ran_ahead(subject);
+            site.lead = Lead::default();
+        }
         if is_writable {
             self.history.record(monotonic, &executed);
             self.primary = Some(name.clone());
@@ -174,7 +180,8 @@ impl Tracker {
             return;
         };
         let Some(sample) = &site.sample else { return };
-        let (is_writable, has_history) = (sample.is_writable, !sample.executed.is_empty());
+        let (server_uuid, is_writable, has_history) =
+            (sample.server_uuid, sample.is_writable, !sample.executed.is_empty());
         site.stall = Stall::after(site.stall.take(), &inspection.commits, is_writable, monotonic, now);
         let Some(settings) = inspection.settings else { return };
 
@@ -184,14 +191,12 @@ impl Tracker {
         } else {
             0
         };
-        // A busy primary passes its old transaction number between two probes, so its set alone does not show every reset.
-        let reset_count = (is_writable && settings.channels.is_empty()).then_some(settings.reset_count);
-        let was_reset = site
-            .reset_count
-            .zip(reset_count)
-            .is_some_and(|(before, now)| now > before)
-            && !settings.has_purged;
-        site.reset_count = reset_count.filter(|_| has_history);
+        let log = (is_writable && settings.channels.is_empty()).then(|| LogIdentity::of(&settings));
+        let was_reset = log
+            .as_ref()
+            .zip(site.log.as_ref())
+            .is_some_and(|(now, before)| now.was_reset_since(before));
+        site.log = log.filter(|_| has_history);
         self.settings.insert(name.clone(), settings);
 
         let subject = Subject { group, site: name, now };
@@ -205,7 +210,24 @@ impl Tracker {
         if was_reset {
             self.primary_history_shrank(subject, |_| true);
         }
+        if is_writable {
+            self.compare_replicas(server_uuid, &inspection.commits);
+        }
         self.settle(group, now);
+    }
+
+    /// A replica may have applied a commit that is still in progress on the primary, so those count as assigned.
+    fn compare_replicas(&mut self, primary: ServerUuid, commits: &CommitActivity) {
+        let (Ok(executed), Ok(in_progress)) = (commits.gtid_executed.parse::<GtidSet>(), commits.in_progress.parse())
+        else {
+            return;
+        };
+        let assigned = executed.union(&in_progress);
+        for site in self.sites.values_mut() {
+            let replica = site.sample.as_ref().filter(|sample| sample.server_uuid != primary);
+            let ahead = replica.map(|sample| sample.executed.only_from(primary.as_uuid()).subtract(&assigned));
+            site.lead.compared(ahead.unwrap_or_default());
+        }
     }
 
     /// The site whose commits hang although it is writable, and the stall.
@@ -341,9 +363,11 @@ impl Tracker {
                     .retain(|problem| problem.code != code::HISTORY_SHRANK || !problem.unfit_for.is_empty());
             }
         }
-        let samples = || self.sites.values().filter_map(|site| site.sample.as_ref());
+        // A site that was never seen may lack anything.
+        let has_received =
+            |site: &Site, set: &GtidSet| site.sample.as_ref().is_some_and(|sample| sample.received.contains(set));
         self.history
-            .prune(|set| samples().all(|sample| sample.received.contains(set)));
+            .prune(|set| self.sites.values().all(|site| has_received(site, set)));
     }
 }
 

@@ -205,7 +205,7 @@ fn started_anew(surveyed: &mut Surveyed, name: &str) {
 fn an_acker_that_started_anew_tells_nothing() {
     let (group, mut surveyed) = survey(1, &[(PDX, 99), (FRA, 99)]);
     started_anew(&mut surveyed, PDX);
-    assert_waits_for_ackers(&group, &surveyed, "pdx (its server has started anew");
+    assert_waits_for_ackers(&group, &surveyed, "pdx (its server or its receiver was restarted");
 
     let (group, mut surveyed) = survey(1, &[(IAD, 99), (PDX, 90)]);
     executed(&mut surveyed, IAD, &gtids(IAD, "1-99"));

@@ -8,6 +8,7 @@ use bloodraven_failover::reclone::{self, Asked};
 use bloodraven_types::annotation::ACCEPTED_DATA;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::inspection::{CommitActivity, CommitWait, ServerSettings, WaitingCommit};
+use bloodraven_types::words::Durability;
 use bloodraven_types::{Group, RecloneRequest};
 
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, servers, site};
@@ -104,6 +105,8 @@ fn harmful_variables_rule_out_a_candidate() {
         ("binlog_format", "STATEMENT", "ROW"),
         ("binlog_error_action", "IGNORE_ERROR", "ABORT_SERVER"),
         ("server_id", "0", "2"),
+        ("transaction_read_only", "ON", "OFF"),
+        ("innodb_force_recovery", "1", "0"),
     ];
     for (name, harmful, safe) in cases {
         let with = |value: &str| {
@@ -170,6 +173,53 @@ fn a_reset_of_the_primary_outlasts_its_old_number() {
     monitor.poll_healthy(PDX, 500);
     assert_eq!(monitor.codes(IAD), [code::HISTORY_SHRANK]);
     assert_eq!(monitor.codes(PDX), [code::SOURCE_HISTORY_SHRANK]);
+}
+
+/// A replica that stays ahead of the primary's own GTIDs is remembered, and one that seems ahead once is not.
+#[test]
+fn only_a_lasting_lead_is_remembered() {
+    for (primary, is_remembered) in [([5, 9], false), ([5, 6], true)] {
+        let mut monitor = Monitor::new();
+        monitor.poll_healthy(PDX, 9);
+        for count in primary {
+            monitor.poll_healthy(IAD, count);
+        }
+        monitor.poll_healthy(PDX, 9);
+        monitor.poll_healthy(IAD, 20);
+        monitor.poll_healthy(PDX, 20);
+        assert_eq!(monitor.codes(PDX) == [code::DATA_MAY_DIFFER], is_remembered);
+    }
+}
+
+/// A `RESET` statement between two polls counts only if the binary log began again.
+#[test]
+fn only_a_reset_of_the_binary_log_counts() {
+    let log = |reset_count, event: &str| {
+        let mut settings = ServerSettings::default();
+        settings.reset_count = reset_count;
+        settings.first_events.push(event.to_owned());
+        settings
+    };
+    for (event, was_reset) in [("first", false), ("other", true)] {
+        let mut monitor = Monitor::new();
+        monitor.poll(IAD, 5, log(0, "first"), None);
+        monitor.poll(IAD, 9, log(1, event), None);
+        assert_eq!(monitor.codes(IAD) == [code::HISTORY_SHRANK], was_reset);
+    }
+}
+
+/// The last site that acknowledges commits is not recloned, since the clone would wait for the commits that wait for it.
+#[test]
+fn the_last_acknowledger_is_not_recloned() {
+    let mut group = groups::orders();
+    group.spec.durability = Durability::SemiSync;
+    let request = RecloneRequest::parse("pdx:confirm=orders").unwrap();
+    for has_other in [false, true] {
+        groups::status_of(&mut group, PDX).replicating = true;
+        groups::status_of(&mut group, FRA).replicating = has_other;
+        let asked = reclone::judge(&group, &request, "topology-manager 1");
+        assert_eq!(matches!(asked, Asked::Begin), has_other, "{asked:?}");
+    }
 }
 
 /// A replica that receives nothing becomes stale after `maxDataLossSeconds`, and recovers when it catches up.

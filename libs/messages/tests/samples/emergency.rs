@@ -99,6 +99,8 @@ fn surveyed() -> Vec<SurveyedSite> {
         answer,
         consent,
         problems: None,
+        purged: None,
+        replication_login_error: None,
         source_delay_seconds: None,
     };
     vec![

@@ -40,6 +40,8 @@ pub struct MysqlSession {
     seen_at: Option<Instant>,
     /// The server's binary log filters, once they were read.
     binlog_filters: Option<Vec<String>>,
+    /// The first events of the binary log, and `Com_reset` when they were read.
+    first_events: (u64, Vec<String>),
 }
 
 impl MysqlSession {
@@ -112,6 +114,7 @@ impl MysqlSession {
             requests,
             seen_at: None,
             binlog_filters: None,
+            first_events: (0, Vec::new()),
         })
     }
 

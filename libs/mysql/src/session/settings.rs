@@ -1,6 +1,7 @@
 //! Reads the settings that decide whether a server holds and forwards all data.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bloodraven_ports::DatabaseError;
 use bloodraven_types::inspection::{ChannelSettings, ServerSettings};
@@ -19,10 +20,14 @@ const CHANNELS: &str = "SHOW REPLICA STATUS; SELECT a.channel_name AS name, a.pr
 /// only in `SHOW REPLICA STATUS`, which has no row on a primary.
 const SERVER: &str = "SHOW GLOBAL VARIABLES WHERE variable_name IN ('server_id', 'log_bin', 'log_replica_updates', 'binlog_format', \
      'binlog_error_action', 'init_connect', 'init_replica', 'replica_skip_errors', 'replica_exec_mode', 'replica_type_conversions', \
-     'sql_replica_skip_counter', 'lower_case_table_names', 'event_scheduler', 'rpl_semi_sync_source_enabled', \
+     'sql_replica_skip_counter', 'lower_case_table_names', 'event_scheduler', 'transaction_read_only', 'innodb_read_only', \
+     'innodb_force_recovery',  'rpl_semi_sync_source_enabled', \
      'rpl_semi_sync_master_enabled', 'rpl_semi_sync_replica_enabled', 'rpl_semi_sync_slave_enabled'); \
      SELECT filter_name AS name, filter_rule AS rule FROM performance_schema.replication_applier_global_filters WHERE filter_rule <> ''; \
-     SHOW GLOBAL STATUS LIKE 'Com_reset'; SELECT @@GLOBAL.gtid_purged <> '' AS has_purged";
+     SHOW GLOBAL STATUS LIKE 'Com_reset'; SELECT @@GLOBAL.gtid_purged AS purged";
+
+/// Enough events to include the first transaction, whose `xid` sets one history apart from another.
+const FIRST_EVENTS: usize = 12;
 
 /// The columns of `SHOW REPLICA STATUS` that hold filters.
 const FILTERS: [&str; 8] = [
@@ -47,7 +52,26 @@ impl MysqlSession {
         let mut settings = self.read(statement, self.statement_timeout(), settings).await?;
         settings.binlog_filters = self.read_binlog_filters().await?;
         settings.unusable_credentials = self.connector.options.unusable_replication_credentials();
+        if settings.purged.is_empty() && settings.channels.is_empty() {
+            settings.first_events = self.read_first_events(settings.reset_count).await?;
+        }
         Ok(settings)
+    }
+
+    /// An event can be large, so a complete list is read again only after a `RESET` statement.
+    async fn read_first_events(&mut self, reset_count: u64) -> Result<Vec<String>, DatabaseError> {
+        let (read_at, known) = &self.first_events;
+        if *read_at == reset_count && known.len() >= FIRST_EVENTS {
+            return Ok(known.clone());
+        }
+        let statement = Statement::reading(format!("SHOW BINLOG EVENTS LIMIT {FIRST_EVENTS}"));
+        let events = match self.read(statement, self.statement_timeout(), first_events).await {
+            // Without a binary log, or the privilege to read it, a reset shows only in the GTID set.
+            Err(DatabaseError::Refused { .. }) => Vec::new(),
+            events => events?,
+        };
+        self.first_events = (reset_count, events.clone());
+        Ok(events)
     }
 
     /// Binary log filters are startup options, so one read per session is enough. The statement waits for the binary log's mutex, which a
@@ -85,7 +109,7 @@ fn settings(answer: &Answer) -> Result<ServerSettings, Malformation> {
     }
     settings.replication_filters = filters.into_iter().collect();
     settings.reset_count = column(only_row(answer, 4)?, "Value")?;
-    settings.has_purged = column(only_row(answer, 5)?, "has_purged")?;
+    settings.purged = text(only_row(answer, 5)?, "purged")?;
     Ok(settings)
 }
 
@@ -118,6 +142,19 @@ fn options(row: &Row) -> Result<Vec<String>, Malformation> {
             .then(|| format!("SOURCE_COMPRESSION_ALGORITHMS = {}", quoted(&compression))),
     ];
     Ok(options.into_iter().flatten().collect())
+}
+
+/// Each event by its position and a digest, since its text may hold a password hash or the application's data.
+fn first_events(answer: &Answer) -> Result<Vec<String>, Malformation> {
+    let event = |row: &Row| {
+        let digest = BuildHasherDefault::<DefaultHasher>::default().hash_one(column::<Vec<u8>>(row, "Info")?);
+        Ok(format!(
+            "{}:{}:{digest:x}",
+            text(row, "Log_name")?,
+            text(row, "End_log_pos")?
+        ))
+    };
+    rows(answer, 0).iter().map(event).collect()
 }
 
 fn binlog_filters(answer: &Answer) -> Result<Vec<String>, Malformation> {

@@ -122,6 +122,12 @@ pub struct SurveyedSite {
     /// Its `SOURCE_DELAY`, in seconds, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_delay_seconds: Option<u64>,
+    /// Its `gtid_purged`: a site that lacks part of that cannot replicate from it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub purged: Option<String>,
+    /// Why no replica could log in to it. Only checked for a candidate under `SemiSync`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication_login_error: Option<String>,
 }
 
 /// What a server says of itself, as far as a choice needs it.

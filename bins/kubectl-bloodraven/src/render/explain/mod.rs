@@ -268,10 +268,7 @@ fn of_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) -> Strin
     };
     let Explanation { why, next } = of_emergency_wait(reason);
     // What only an administrator can settle.
-    let choice = if matches!(
-        reason,
-        EmergencyWaitReason::IncomparableCandidates | EmergencyWaitReason::AckersSilent
-    ) {
+    let choice = if reason == EmergencyWaitReason::IncomparableCandidates {
         format!(": kubectl bloodraven choose {} <site>", group.key.name)
     } else {
         String::new()

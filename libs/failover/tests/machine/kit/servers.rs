@@ -108,6 +108,8 @@ pub(crate) fn surveyed(name: &str, executed: &str, received: &str) -> SurveyedSi
         },
         consent,
         problems: None,
+        purged: None,
+        replication_login_error: None,
         source_delay_seconds: None,
     }
 }

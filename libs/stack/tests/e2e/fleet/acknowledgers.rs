@@ -178,3 +178,30 @@ async fn an_unreachable_site_may_have_acknowledged() -> TestResult {
     assert_eq!(writable_sites(&stack).await?, [PDX]);
     Ok(())
 }
+
+/// A candidate that no replica could log in to is not promoted, and the conditions follow while the emergency failover waits.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_locked_replication_account_prevents_the_promotion() -> TestResult {
+    let stack = start(options("locked-account").with_semi_sync()).await?;
+    let user = replica_status(&stack, PDX, "Source_User").await?;
+    as_root(&stack, IAD, &[&format!("ALTER USER '{user}'@'%' ACCOUNT LOCK")]).await?;
+    catch_up(&stack, PDX, IAD).await?;
+    stack.lab().kill(&mysqld(IAD)).await?;
+
+    emergency_waits(&stack, EmergencyWaitReason::AckersSilent, "3118").await?;
+    condition_is(&stack, "Degraded", "True", "Degraded").await
+}
+
+/// A candidate that has purged what its only acknowledger lacks is not promoted.
+#[tokio::test(flavor = "multi_thread")]
+async fn purged_logs_on_the_candidate_prevent_the_promotion() -> TestResult {
+    let stack = start(options("purged-candidate").with_semi_sync().with_network()).await?;
+    let _behind = stack.network()?.delay_replica(ORD, FOREVER);
+    insert(&stack, IAD, 3).await?;
+    catch_up(&stack, PDX, IAD).await?;
+    let purge = "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY";
+    as_root(&stack, PDX, &["FLUSH LOCAL BINARY LOGS", purge]).await?;
+    stack.lab().kill(&mysqld(IAD)).await?;
+
+    emergency_waits(&stack, EmergencyWaitReason::AckersSilent, "has purged").await
+}

@@ -14,7 +14,7 @@ use crate::support::{ask, ask_before_fence, end, end_of};
 const ONE_WAY: Duration = Duration::from_millis(35);
 const IDLE_SESSIONS: u32 = 100;
 /// How long a failover may take when every request takes seconds.
-const SLOW_RUN: Duration = Duration::from_secs(240);
+const SLOW_RUN: Duration = Duration::from_secs(420);
 
 /// The session that holds the sidecar's lock on the first site.
 async fn sidecar_session(stack: &Stack) -> TestResult<u64> {

@@ -273,3 +273,32 @@ async fn a_target_with_errant_data_is_refused_before_the_fence() -> TestResult {
 
     is_refused(&stack, PDX, "errant").await
 }
+
+/// `transaction_read_only` on the primary makes the group not ready, and a harmless `RESET REPLICA ALL` there changes nothing.
+#[tokio::test(flavor = "multi_thread")]
+async fn only_harmful_statements_on_the_primary_are_reported() -> TestResult {
+    let stack = start(options("read-only-transactions")).await?;
+    as_root(
+        &stack,
+        IAD,
+        &["RESET REPLICA ALL", "SET GLOBAL transaction_read_only = ON"],
+    )
+    .await?;
+    condition_is(&stack, "Ready", "False", "CommitsBlocked").await?;
+    as_root(&stack, IAD, &["SET GLOBAL transaction_read_only = OFF"]).await?;
+    condition_is(&stack, "Degraded", "False", "Healthy").await?;
+    moves_to(&stack, PDX).await
+}
+
+/// A replica that was told to skip the primary's next transactions stays unfit after the primary has passed them.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_skips_future_transactions_is_refused() -> TestResult {
+    let stack = start(options("skipped-ahead")).await?;
+    let mut root = stack.lab().mysql(IAD).await?;
+    let uuid: String = root.query_first("SELECT @@server_uuid").await?.ok_or("no row")?;
+    let skip = format!("SET GLOBAL gtid_purged = '+{uuid}:10-19'");
+    as_root(&stack, PDX, &[&skip]).await?;
+    has_problem(&stack, PDX, "DataMayDiffer").await?;
+    insert(&stack, IAD, 30).await?;
+    is_refused(&stack, PDX, "before the primary assigned them").await
+}

@@ -1,6 +1,6 @@
 //! An emergency failover that waits names the obstacle, removes it where that loses nothing, and leaves a command that works.
 
-use bloodraven_stack::Program;
+use bloodraven_stack::{Line, Program};
 use bloodraven_types::words::{EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::{Group, SiteState};
 use mysql_async::prelude::Queryable as _;
@@ -162,4 +162,29 @@ async fn a_new_topology_manager_knows_the_dead_primary() -> TestResult {
     is_promoted(&stack, PDX).await?;
     assert_eq!(rows(&stack, PDX).await?, 20);
     Ok(())
+}
+
+/// A primary that has lost the API server and its peers is not opened over and over. The emergency failover names its sidecar and a command.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_primary_that_cannot_keep_the_lease_is_not_reopened_forever() -> TestResult {
+    let stack = start(options("no-lease-news").with_lines()).await?;
+    stack.stop(Program::TopologyManager).await?;
+    for site in [PDX, ORD] {
+        as_root(&stack, site, &["STOP REPLICA IO_THREAD"]).await?;
+    }
+    insert(&stack, IAD, 5).await?;
+    stack.lines()?.cut(&[Line::Replication, Line::ApiServer, Line::Peers]);
+    stack.start(Program::TopologyManager).await?;
+
+    let is_named = |group: &Group| {
+        let detail = group
+            .status
+            .emergency
+            .as_deref()
+            .and_then(|run| run.wait_detail.as_ref());
+        detail.is_some_and(|detail| detail.contains("choose orders pdx --accept-loss"))
+    };
+    stack.wait_until("the advice to choose", 2 * PATIENCE, is_named).await?;
+    run(&stack, "choose orders pdx --accept-loss").await?;
+    commits(&stack, PDX).await
 }

@@ -46,6 +46,9 @@ async fn an_acker_restarted_while_its_relay_log_is_applied() -> TestResult {
     let stack = play(name, semi_sync("acker-drain"), lossless_emergency(), async |scene| {
         let lock = hold_applier(scene).await?;
         scene.stack.lab().kill(&mysqld(FIRST)).await?;
+        // No site is promoted unless another one could acknowledge for it.
+        scene.stack.lab().start(&mysqld(COPY)).await?;
+        plugin(&scene.stack, &["resume", "orders", COPY]).await?;
         let draining = |run: &EmergencyFailover| run.phase == EmergencyPhase::DrainingRelay;
         emergency_is(&scene.stack, "the relay log being applied", draining).await?;
         scene.stack.lab().kill(&mysqld(SECOND)).await?;
