@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bloodraven_failover::{durability, fitness};
 use bloodraven_types::annotation::{ACCEPTED_DATA, PAUSED_SITES};
-use bloodraven_types::{EmergencyFailover, Group, SiteName};
+use bloodraven_types::{EmergencyFailover, Group, SiteName, SiteRole};
 
 use crate::api::{Server, Written};
 use crate::args::OneSite;
@@ -103,11 +103,15 @@ pub(crate) fn accept_data(group: &Group, site: &SiteName) -> Result<Change, Stri
     accepted.insert(site.as_str(), latest);
     let entries: Vec<String> = accepted.iter().map(|(site, time)| format!("{site}={time}")).collect();
     // The site's recovery state is assessed again only when there is a primary.
-    let next = if group
-        .status
-        .emergency
-        .as_deref()
-        .is_some_and(EmergencyFailover::is_live)
+    let is_candidate = group
+        .site(site)
+        .is_some_and(|site| site.role == SiteRole::PrimaryCandidate);
+    let next = if is_candidate
+        && group
+            .status
+            .emergency
+            .as_deref()
+            .is_some_and(EmergencyFailover::is_live)
     {
         format!(
             ". The emergency failover may still need: kubectl bloodraven choose {} {site} --accept-loss",

@@ -62,7 +62,7 @@ impl Server {
             channel.sql_started = true;
             channel.up_at = up_at;
             if drop_delay {
-                channel.lag = Duration::ZERO;
+                channel.delay = Duration::ZERO;
             }
         }
         Ok(())
@@ -82,8 +82,18 @@ impl Server {
         }
         let lag = self.channels.first().map_or(LAG, |one| one.lag);
         let mut channel = Replica::running((source.host.clone(), source.port), lag);
+        // Options that the statement does not name keep their values.
+        channel.delay = self.channels.first().map(|one| one.delay).unwrap_or_default();
         channel.stop();
         self.channels = vec![channel];
+        Ok(())
+    }
+
+    pub(crate) fn set_source_delay(&mut self, delay: Duration) -> Result<(), Refusal> {
+        if self.channels.iter().any(|one| one.sql_started) {
+            return Err((3085, "the applier runs"));
+        }
+        self.channels.iter_mut().for_each(|channel| channel.delay = delay);
         Ok(())
     }
 

@@ -1,18 +1,68 @@
-//! What a simulated server reports to the fitness assessment.
+//! What administrators and their tools do on a simulated server, and what it reports of that to the fitness assessment.
 
 use std::time::Duration;
 
+use bloodraven_gtid::GtidSet;
+use bloodraven_ports::ApplicationSession;
+use bloodraven_types::ServerUuid;
 use bloodraven_types::inspection::{CommitWait, ServerSettings, WaitingCommit};
 
-use crate::server::Server;
+use crate::server::{Application, Server, Transaction};
 
 /// MySQL's process list counts whole seconds, and the adapter ignores younger commits.
 const LISTED_AFTER: Duration = Duration::from_secs(1);
 
 impl Server {
+    /// `FLUSH LOGS`, which gets a GTID even under `super_read_only`.
+    pub fn flush_logs(&mut self, at: Duration) -> Transaction {
+        let transaction = self.commit(at);
+        let Transaction { origin, number, .. } = transaction;
+        // Transaction numbers start at 1, so the interval is valid.
+        let _ = self
+            .without_data
+            .insert_interval(origin.as_uuid(), None, number, number);
+        transaction
+    }
+
+    /// Commits an empty transaction for each GTID.
+    pub(crate) fn commit_empty(&mut self, transactions: &GtidSet, at: Duration) {
+        // Simulated servers number their transactions from 1, and commit few.
+        for uuid in transactions.uuids() {
+            let missing = transactions.only_from(uuid).subtract(&self.executed);
+            let numbers = (1..).filter(|number| missing.contains_gtid(uuid, None, *number));
+            for number in numbers.take(usize::try_from(missing.count()).unwrap_or_default()) {
+                let origin = ServerUuid::new(uuid);
+                self.apply(
+                    Transaction {
+                        origin,
+                        number,
+                        has_gtid: true,
+                    },
+                    at,
+                );
+            }
+        }
+        self.without_data = self.without_data.union(transactions);
+    }
+
+    /// Starts a dump that holds its table locks until its session ends.
+    pub fn begin_dump(&mut self, session: u64) {
+        self.applications.push(Application {
+            blocks_applier: true,
+            ..Application::new(session, true)
+        });
+    }
+
+    /// The session that the applier waits for.
+    pub(crate) fn applier_blocker(&self) -> Option<ApplicationSession> {
+        let holder = self.applications.iter().find(|one| one.blocks_applier)?;
+        self.unapplied().next().map(|_| holder.session.clone())
+    }
+
     /// The settings that a test has given it, and the state of its binary log.
     pub(crate) fn reported_settings(&self) -> ServerSettings {
         let mut settings = self.settings.clone();
+        settings.purged.clone_from(&self.examination.gtid_purged);
         for (name, is_on) in [
             ("log_bin", self.examination.log_bin),
             ("log_replica_updates", self.examination.log_replica_updates),

@@ -35,6 +35,8 @@ pub struct Replica {
     pub transit: Duration,
     /// How long after its commit on the source a transaction is applied here.
     pub lag: Duration,
+    /// `SOURCE_DELAY`. It delays the applier only, so the receiver still acknowledges at once.
+    pub delay: Duration,
     /// The IO thread's error; it does not run with one.
     pub io_error: Option<String>,
     /// The applier's error; it does not run with one.
@@ -63,6 +65,7 @@ impl Replica {
             connected_at: Duration::ZERO,
             transit: TRANSIT.min(lag),
             lag,
+            delay: Duration::ZERO,
             io_error: None,
             sql_error: None,
             position: 0,
@@ -112,7 +115,7 @@ impl Replica {
             sql_running: up && self.sql_started && self.sql_error.is_none(),
             io_error: self.io_error.clone(),
             sql_error: self.sql_error.clone(),
-            delay_seconds: 0,
+            delay_seconds: self.delay.as_secs(),
             retrieved_gtid_set: self.received.to_string(),
             source_heard_milliseconds: self
                 .heard_at

@@ -81,7 +81,7 @@ impl WorldState {
                 .source_of(channel)
                 .and_then(|source| source.commits.get(channel.position))
                 .map(|next| (next.at + channel.transit).max(channel.connected_at));
-            let applied = channel.relay.front().map(|next| next.at + channel.lag);
+            let applied = channel.relay.front().map(|next| next.at + channel.lag + channel.delay);
             // One that is due and did not move waits for a change of the world, which asks again.
             let moments = [received, applied].into_iter().flatten();
             moments.map(|at| at.max(channel.up_at)).filter(|at| *at > self.now)
@@ -144,9 +144,16 @@ impl WorldState {
         let Some(server) = self.servers.get_mut(site) else {
             return false;
         };
+        if server.applier_blocker().is_some() {
+            return false;
+        }
         let mut due = Vec::new();
         for channel in server.channels.iter_mut().filter(|channel| channel.applies(now)) {
-            while let Some(next) = channel.relay.front().filter(|next| next.at + channel.lag <= now) {
+            while let Some(next) = channel
+                .relay
+                .front()
+                .filter(|next| next.at + channel.lag + channel.delay <= now)
+            {
                 due.push(next.transaction);
                 channel.relay.pop_front();
             }

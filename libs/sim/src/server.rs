@@ -45,6 +45,8 @@ pub struct Application {
     pub session: ApplicationSession,
     /// Whether the controllers may end it.
     pub killable: bool,
+    /// Whether it holds table locks that the replication applier waits for, as `mysqldump` does.
+    pub blocks_applier: bool,
 }
 
 impl Application {
@@ -56,7 +58,11 @@ impl Application {
             host: "198.51.100.7".to_owned(),
             seconds: 1,
         };
-        Self { session, killable }
+        Self {
+            session,
+            killable,
+            blocks_applier: false,
+        }
     }
 }
 
@@ -122,6 +128,8 @@ pub struct Server {
     pub(crate) executed: GtidSet,
     /// What it has executed that stands in no set.
     pub(crate) without_gtid: BTreeSet<Transaction>,
+    /// The part of `executed` that its binary log shows to change no data.
+    pub(crate) without_data: GtidSet,
     pub(crate) commits: Vec<Committed>,
     pub(crate) sessions: BTreeMap<u64, ServerSession>,
     pub(crate) authority: Option<u64>,
@@ -157,6 +165,7 @@ impl Server {
             waiting: Vec::new(),
             executed: GtidSet::new(),
             without_gtid: BTreeSet::new(),
+            without_data: GtidSet::new(),
             commits: Vec::new(),
             sessions: BTreeMap::new(),
             authority: None,

@@ -1,8 +1,16 @@
 //! Reads the product's messages as an administrator would: finds the commands in them, and checks whether they name a cause.
 
 const PREFIX: &str = "kubectl bloodraven ";
-/// Commands that change nothing, or that need a MySQL administrator's password.
-const IGNORED_VERBS: [&str; 6] = ["status", "explain", "doctor", "runs", "stability", "prepare"];
+/// Commands that change nothing, that need a MySQL administrator's password, or that confirm a comparison of the data which was not made.
+const IGNORED_VERBS: [&str; 7] = [
+    "status",
+    "explain",
+    "doctor",
+    "runs",
+    "stability",
+    "prepare",
+    "accept-data",
+];
 const FLAGS_WITHOUT_VALUE: [&str; 4] = ["--accept-loss", "--cold", "--wait", "--dry-run"];
 
 /// The names that a command can contain.

@@ -308,7 +308,10 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
             return Ok(());
         }
         let (server, _) = session.executed().await?;
-        let received = self.received(group, server, |_| true).await;
+        // After a reset of the primary, a replica has the same GTIDs for other transactions.
+        let is_comparable =
+            |site: &SiteName| !fitness::has(&fitness::recorded(group, site), fitness::code::SOURCE_HISTORY_SHRANK);
+        let received = self.received(group, server, is_comparable).await;
         let Some(next) = durability::releasing_gtid(&group.spec, server, &activity, &received) else {
             return Ok(());
         };

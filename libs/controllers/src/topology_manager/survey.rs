@@ -7,11 +7,14 @@ use std::time::Duration;
 use crate::common::time::timeout;
 use bloodraven_failover::detection::Look;
 use bloodraven_failover::durability;
+use bloodraven_failover::fitness::code;
 use bloodraven_failover::fitness::settings::assess;
 use bloodraven_failover::gtids::received;
 use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, ServerAddress, ServerObservation, Sidecars};
 use bloodraven_types::emergency::{Consent, SurveyAnswer, SurveyCandidates, Surveyed, SurveyedSite};
+use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteSpec;
+use bloodraven_types::words::EmergencyCause;
 use bloodraven_types::{ConfigDuration, Fact, Group, SiteRole};
 use futures::future::{Either, select};
 
@@ -87,6 +90,9 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
         surveyed.problems = settings
             .contains_key(&site.name)
             .then(|| assess(&group, site, &settings, primary));
+        if let Some(problems) = &mut surveyed.problems {
+            problems.extend(would_lose_lease_again(sidecars, &group, site).await);
+        }
         surveyed.purged = settings.get(&site.name).map(|settings| settings.purged.clone());
         surveyed.replication_login_error = login_errors.remove(&site.name);
     }
@@ -165,9 +171,7 @@ async fn consent<X: Sidecars>(
         SiteRole::PrimaryCandidate if !group.spec.write_lease.enabled => return Consent::NotNeeded,
         SiteRole::PrimaryCandidate => {}
     }
-    if let Some(detail) = would_lose_lease_again(sidecars, group, site).await {
-        return Consent::Missing { detail };
-    }
+
     match sidecars.consent(&group.key, site, given.command.lease_epoch).await {
         Ok(consented) if consented.epoch >= given.command.lease_epoch => Consent::Given {
             // The sidecar measured on its own clock, so its promise gets a twentieth of it for clocks of different speeds.
@@ -184,16 +188,18 @@ async fn consent<X: Sidecars>(
 
 /// The problem of a sidecar whose server has lost the lease right after an emergency failover opened it. A sidecar that cannot reach the API
 /// server still consents, so without this check its server would be opened and fenced over and over.
-async fn would_lose_lease_again<X: Sidecars>(sidecars: &X, group: &Group, site: &SiteSpec) -> Option<String> {
+async fn would_lose_lease_again<X: Sidecars>(sidecars: &X, group: &Group, site: &SiteSpec) -> Option<SiteProblem> {
     let run = group.status.emergency.as_deref()?;
-    if !bloodraven_failover::emergency::was_just_opened(group, run, &site.name) {
+    if run.cause != EmergencyCause::NoWriter || !bloodraven_failover::emergency::was_just_opened(group, run, &site.name)
+    {
         return None;
     }
     let status = sidecars.status(&group.key, site).await.ok()?;
-    let problem = status.problems.first()?;
-    Some(format!(
-        "its sidecar could not keep the write lease, and is still not ready: {problem}"
-    ))
+    let message = format!(
+        "its sidecar could not keep the write lease, and is still not ready: {}",
+        status.problems.first()?
+    );
+    Some(SiteProblem::new(code::LEASE_NOT_KEPT, &[SiteJob::Target], message))
 }
 
 #[cfg(test)]

@@ -252,6 +252,7 @@ pub(crate) fn application(id: u64, killable: bool) -> Application {
             seconds: 3,
         },
         killable,
+        blocks_applier: false,
     }
 }
 

@@ -23,6 +23,7 @@ mod drain;
 mod durability;
 mod emergency;
 mod fence;
+mod fleet;
 mod followers;
 mod gate;
 mod grant;

@@ -44,6 +44,7 @@ pub fn obstacle_to_promotion(problems: &[SiteProblem]) -> Option<&SiteProblem> {
 fn can_be_overruled(problem: &SiteProblem) -> bool {
     ![
         code::GUARD_NOT_RUNNING,
+        code::LEASE_NOT_KEPT,
         code::SEMI_SYNC_PLUGIN_MISSING,
         code::PAUSED,
         code::UNTIL_CONDITION,

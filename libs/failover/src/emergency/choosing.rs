@@ -111,7 +111,7 @@ pub fn rivals(group: &Group, waited: Duration) -> Vec<(&SiteSpec, bool)> {
     }
     let is_due = |candidate: &&CandidateStatus| match candidate.reason {
         Some(Unpromotable::Silent | Unpromotable::LessPreferred) if !run.commits_blocked => true,
-        // A fetch from that site ends by itself. Interrupting it would only start it again.
+        // A fetch from that site has its own timeout. Interrupting it would only restart it.
         Some(Unpromotable::ConsentMissing | Unpromotable::PromiseRunning) => {
             waited >= RECONSIDER_AFTER
                 && run

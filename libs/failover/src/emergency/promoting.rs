@@ -8,6 +8,7 @@ use bloodraven_types::emergency::{
     CandidateNotPromoted, CandidatePromoted, EmergencyFailover, EmergencyWaiting, PrimaryLost, PromoteCandidate,
 };
 use bloodraven_types::fact::Published;
+use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::FailoverRecord;
 use bloodraven_types::record::DnsPublication;
 use bloodraven_types::words::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
@@ -18,7 +19,7 @@ use super::choosing::survey_again;
 use super::known;
 use super::record::{advance, end, event, not_waiting, release, waiting as wait_on};
 use crate::step::{Effect, Verdict, Write};
-use crate::{history, roles};
+use crate::{fitness, history, roles};
 
 /// How long publication may take before the run ends without it; the level-triggered publisher goes on.
 const PUBLICATION: Duration = Duration::from_secs(15);
@@ -116,6 +117,9 @@ pub(super) fn promoted_now(
     if let Some(loss) = loss {
         step = event(step, EventReason::DataLossDetected, format!("\"{target}\" {loss}"));
     }
+    if let Some(loss) = hidden_loss(group, target) {
+        step = event(step, EventReason::DataLossDetected, loss);
+    }
     release(&mut step);
     if let Write::Status(status) = &mut step.write {
         history::record(status, record);
@@ -124,6 +128,19 @@ pub(super) fn promoted_now(
         why: "emergencyRecorded",
     });
     Verdict::Write(event(step, EventReason::FailoverExecuted, message))
+}
+
+/// The text for an Event about a site that an administrator chose although it may lack rows whose GTIDs it has.
+fn hidden_loss(group: &Group, target: &SiteName) -> Option<String> {
+    let problems = fitness::recorded(group, target);
+    let problem = problems.iter().find(|problem| {
+        problem.prevents(SiteJob::Target)
+            && (fitness::is_remembered(problem) || fitness::settings::skips_changes(problem))
+    })?;
+    Some(format!(
+        "\"{target}\" was promoted despite {}, so it may lack rows that no GTID set shows",
+        problem.code
+    ))
 }
 
 /// Records everything that the promoted site is known to lack. Returns the text for an Event, unless the choice has reported all of it.

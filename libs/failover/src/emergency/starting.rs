@@ -118,12 +118,12 @@ pub fn lease_missing(group: &Group, source: Option<&SiteName>) -> EmergencyWaiti
         let status = fitness::status_of(group, &site.name);
         site.role == SiteRole::PrimaryCandidate && status.is_some_and(|status| status.state == SiteState::ReadOnly)
     };
-    let candidate = group
-        .spec
-        .sites
-        .iter()
-        .filter(responds)
-        .min_by_key(|site| Some(&site.name) != source);
+    let candidate = group.spec.sites.iter().filter(responds).min_by_key(|site| {
+        // A site whose sidecar is down cannot be promoted, even by choice.
+        let lacks_sidecar =
+            fitness::status_of(group, &site.name).is_some_and(|status| status.sidecar_problem.is_some());
+        (lacks_sidecar, Some(&site.name) != source)
+    });
     EmergencyWaiting {
         reason: EmergencyWaitReason::LeaseUnreachable,
         detail: format!(

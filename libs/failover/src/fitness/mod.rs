@@ -51,6 +51,8 @@ pub mod code {
     pub const EVENT_SCHEDULER_OFF: &str = "EventSchedulerOff";
     /// The guard does not run, or could not run.
     pub const GUARD_NOT_RUNNING: &str = "GuardNotRunning";
+    /// The site lost the write lease right after it was opened, and its sidecar is not ready. Only an emergency failover's survey sets it.
+    pub const LEASE_NOT_KEPT: &str = "LeaseNotKept";
     /// The applier was started with an `UNTIL` condition.
     pub const UNTIL_CONDITION: &str = "UntilCondition";
     /// An administrator has paused the site.

@@ -55,7 +55,7 @@ pub fn assess(group: &Group, site: &SiteSpec, all: &Settings, primary: Option<&S
 }
 
 /// Whether the setting behind this problem leaves data missing after it is removed.
-pub(super) fn skips_changes(problem: &SiteProblem) -> bool {
+pub(crate) fn skips_changes(problem: &SiteProblem) -> bool {
     [
         code::REPLICATION_FILTER,
         code::APPLIER_SKIPS_CHANGES,

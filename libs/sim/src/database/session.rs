@@ -25,13 +25,6 @@ impl SimSession {
         let answer = state.servers.get_mut(&self.site).map(|server| read(server, now));
         answer.ok_or_else(|| self.unexpected(Kind::Executed))
     }
-
-    fn unsupported(&self, feature: &str) -> DatabaseError {
-        DatabaseError::Unsupported {
-            site: self.site.clone(),
-            detail: format!("the simulated server has no {feature}"),
-        }
-    }
 }
 
 impl DatabaseSession for SimSession {
@@ -139,26 +132,37 @@ impl DatabaseSession for SimSession {
         Ok(activity)
     }
 
-    /// A simulated applier is slow or stopped, but never waits for a lock.
     async fn blocked_applier(&mut self) -> Result<Option<BlockedApplier>, DatabaseError> {
-        self.inspect(|_, _| None).await
+        let holder = self.inspect(|server, _| server.applier_blocker()).await?;
+        Ok(holder.map(|holder| BlockedApplier {
+            state: "Waiting for table metadata lock".to_owned(),
+            sessions: vec![holder],
+        }))
     }
 
-    /// Every simulated transaction writes a row.
     async fn changes_no_data(&mut self, transactions: &GtidSet) -> Result<bool, DatabaseError> {
-        self.inspect(|_, _| transactions.is_empty()).await
+        self.inspect(|server, _| server.without_data.contains(transactions))
+            .await
     }
 
-    async fn commit_empty(&mut self, _transactions: &GtidSet) -> Result<(), DatabaseError> {
-        Err(self.unsupported("empty transactions"))
+    async fn commit_empty(&mut self, transactions: &GtidSet) -> Result<(), DatabaseError> {
+        self.inspect(|server, now| server.commit_empty(transactions, now)).await
     }
 
     async fn start_event_scheduler(&mut self) -> Result<(), DatabaseError> {
         self.inspect(|server, _| server.event_scheduler = true).await
     }
 
-    async fn set_source_delay(&mut self, _seconds: u64) -> Result<(), DatabaseError> {
-        Err(self.unsupported("SOURCE_DELAY"))
+    async fn set_source_delay(&mut self, seconds: u64) -> Result<(), DatabaseError> {
+        let outcome = self
+            .inspect(|server, _| server.set_source_delay(Duration::from_secs(seconds)))
+            .await?;
+        outcome.map_err(|(code, detail)| DatabaseError::Refused {
+            site: self.site.clone(),
+            statement: "CHANGE REPLICATION SOURCE TO SOURCE_DELAY".to_owned(),
+            code,
+            detail: detail.to_owned(),
+        })
     }
 
     async fn fence_blockers(&mut self, longer_than: Duration) -> Result<Vec<BlockingSession>, DatabaseError> {

@@ -34,7 +34,7 @@ impl Waits {
         }
     }
 
-    /// A promoted site that was lost in its turn is asked about anew: what was waited for concerned the primary before it.
+    /// Drops a wait that concerned an earlier primary, when the promoted site was lost too.
     pub(super) fn leave_former(&self, given: &GivenCommand<EndLease>) {
         let run = given.about.run_id;
         let mut waits = self.lock();
@@ -53,7 +53,7 @@ impl Waits {
         let mut waits = self.lock();
         let source = given.command.source.clone();
         waits.insert(given.about.run_id, Wait { source, waiter });
-        // Runs are made in the order of their ids, so the oldest goes: its wait begins anew if it ever comes back.
+        // Run ids are ordered by time, so this drops the oldest wait. It restarts if that run continues.
         while waits.len() > MOST_WAITS {
             waits.pop_first();
         }

@@ -59,7 +59,10 @@ async fn an_emergency_does_not_promote_a_filtered_site_automatically() -> TestRe
     emergency_waits(&stack, EmergencyWaitReason::IncomparableCandidates, "app.ord%").await?;
     assert_eq!(writable_sites(&stack).await?, [""; 0]);
     run(&stack, "choose orders pdx --accept-loss").await?;
-    is_promoted(&stack, PDX).await.map(drop)
+    is_promoted(&stack, PDX).await?;
+    event(&stack, "DataLossDetected", "despite ReplicationFilter")
+        .await
+        .map(drop)
 }
 
 /// Each other setting that skips changes or keeps them out of the binary log is refused by name. Nothing was written meanwhile, so undoing it

@@ -164,7 +164,7 @@ async fn a_new_topology_manager_knows_the_dead_primary() -> TestResult {
     Ok(())
 }
 
-/// A primary that has lost the API server and its peers is not opened over and over. The emergency failover names its sidecar and a command.
+/// A primary that has lost the API server and its peers is not opened over and over: the other candidate takes over, and the loss is reported.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_that_cannot_keep_the_lease_is_not_reopened_forever() -> TestResult {
     let stack = start(options("no-lease-news").with_lines()).await?;
@@ -176,15 +176,19 @@ async fn a_primary_that_cannot_keep_the_lease_is_not_reopened_forever() -> TestR
     stack.lines()?.cut(&[Line::Replication, Line::ApiServer, Line::Peers]);
     stack.start(Program::TopologyManager).await?;
 
-    let is_named = |group: &Group| {
-        let detail = group
+    let has_moved = |group: &Group| {
+        let run = group
             .status
             .emergency
             .as_deref()
-            .and_then(|run| run.wait_detail.as_ref());
-        detail.is_some_and(|detail| detail.contains("choose orders pdx --accept-loss"))
+            .filter(|run| run.lost_transaction_count == Some(5));
+        run.is_some()
+            && group
+                .status
+                .active_site
+                .as_ref()
+                .is_some_and(|site| site.as_str() == PDX)
     };
-    stack.wait_until("the advice to choose", 2 * PATIENCE, is_named).await?;
-    run(&stack, "choose orders pdx --accept-loss").await?;
+    stack.wait_until("the failover to pdx", 2 * PATIENCE, has_moved).await?;
     commits(&stack, PDX).await
 }
