@@ -44,7 +44,7 @@ impl OpeningWindow {
 }
 
 /// Writes the grant over `known`. If the answer leaves too little time to open the server, the grant is repeated with a longer duration:
-/// whoever revokes it waits for that duration, while the server's sidecar counts only the configured one.
+/// an emergency failover waits for the longer duration, while the server's sidecar still fences after the configured one.
 pub(crate) async fn grant<S: GroupStore, C: Clock>(
     store: &S,
     clock: &C,

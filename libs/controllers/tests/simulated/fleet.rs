@@ -16,7 +16,8 @@ fn holds(world: &World, site: &str, check: impl FnOnce(&Server) -> bool) -> bool
 }
 
 /// Commits a transaction after `prepare`, loses the primary, and requires the target to take over with it and the peer to follow.
-fn fails_over(prepare: impl Fn(&World), check: impl Fn(&World)) {
+/// Then `is_done` has to hold within a deadline, and stay true.
+fn fails_over(prepare: impl Fn(&World), is_done: impl Fn(&World) -> bool) {
     for seed in 0..5 {
         let world = Setting::new(seed).with_lease(SidecarSpec::default()).build();
         play_repaired(&world, async {
@@ -38,10 +39,11 @@ fn fails_over(prepare: impl Fn(&World), check: impl Fn(&World)) {
                     .any(|channel| channel.source == address(TARGET) && channel.sql_started)
             };
             wait_for(&world, 30, |_| holds(&world, PEER, follows)).await;
-            // A few more passes of the topology manager, in virtual time.
+            wait_for(&world, 30, |_| is_done(&world)).await;
+            // Later passes of the topology manager must not undo it. This is virtual time.
             world.time.sleep(Duration::from_secs(10)).await;
         });
-        check(&world);
+        assert!(is_done(&world), "seed {seed}");
         assert_eq!(world.violations(), Vec::<String>::new(), "seed {seed}");
     }
 }
@@ -52,10 +54,9 @@ fn a_dump_on_the_target_is_killed() {
     fails_over(
         |world| world.state().change(TARGET, |server| server.begin_dump(9_000)),
         |world| {
-            assert!(holds(world, TARGET, |server| !server
-                .applications
-                .iter()
-                .any(|one| one.blocks_applier)))
+            holds(world, TARGET, |server| {
+                !server.applications.iter().any(|one| one.blocks_applier)
+            })
         },
     );
 }
@@ -65,7 +66,7 @@ fn a_dump_on_the_target_is_killed() {
 fn a_delayed_replica_keeps_its_delay() {
     fails_over(
         |world| world.state().change(PEER, |server| server.channels[0].delay = DELAY),
-        |world| assert!(holds(world, PEER, |server| server.channels[0].delay == DELAY)),
+        |world| holds(world, PEER, |server| server.channels[0].delay == DELAY),
     );
 }
 
@@ -81,7 +82,7 @@ fn a_flush_on_a_replica_needs_no_reclone() {
         },
         |world| {
             let on_peer = world.state().server(PEER).unwrap().executed().clone();
-            assert!(holds(world, TARGET, |server| server.executed().contains(&on_peer)));
+            holds(world, TARGET, |server| server.executed().contains(&on_peer))
         },
     );
 }
