@@ -30,9 +30,13 @@ impl WorldState {
         }
     }
 
-    /// Whether what is committed there gets to the site.
+    /// Whether what is committed there gets to the site. A server that is down receives nothing.
     pub(crate) fn sends(&self, source: &Server, site: &SiteName) -> bool {
-        source.answers() == Link::Up && self.sites_connected(&source.site, site)
+        let is_down = self
+            .servers
+            .get(site)
+            .is_some_and(|server| server.link == Link::Refusing);
+        !is_down && source.answers() == Link::Up && self.sites_connected(&source.site, site)
     }
 
     /// Whether an applier has the beginning of a transaction: its source was lost in the middle of it. A source that was fenced for a planned

@@ -329,7 +329,8 @@ fn last_answer_is_late(random: &mut Random, loss: Duration) -> Vec<Disturbance> 
     all
 }
 
-/// One site is left to acknowledge, and has received what it has not applied when it is restarted together with the primary's end.
+/// One site is left to acknowledge, and has received what it has not applied when it is restarted together with the primary's end. The
+/// other replica returns before the primary does, since no site is promoted while nobody could acknowledge its commits.
 fn only_acker_restarted(random: &mut Random) -> Vec<Disturbance> {
     let at = random.duration(&(Duration::from_secs(16)..=Duration::from_secs(24)));
     let event = |at, site, what| Disturbance {
@@ -337,8 +338,13 @@ fn only_acker_restarted(random: &mut Random) -> Vec<Disturbance> {
         what: What::Server(site, what),
     };
     let lag = random.duration(&(Duration::from_secs(2)..=Duration::from_secs(6)));
+    let peer_returns = at + random.duration(&(Duration::from_secs(1)..=Duration::from_secs(10)));
     vec![
-        event(TROUBLE_FROM, PEER, OnServer::Down(Duration::from_secs(60))),
+        event(
+            TROUBLE_FROM,
+            PEER,
+            OnServer::Down(peer_returns.saturating_sub(TROUBLE_FROM)),
+        ),
         event(
             at.saturating_sub(lag),
             TARGET,
@@ -347,7 +353,7 @@ fn only_acker_restarted(random: &mut Random) -> Vec<Disturbance> {
         event(
             at,
             SOURCE,
-            OnServer::Down(random.duration(&(Duration::from_secs(5)..=Duration::from_secs(25)))),
+            OnServer::Down(random.duration(&(Duration::from_secs(5)..=Duration::from_secs(45)))),
         ),
         event(at, TARGET, OnServer::Restarted),
     ]
