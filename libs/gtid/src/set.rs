@@ -135,6 +135,32 @@ impl GtidSet {
             .map(|(tsid, list)| (tsid.uuid, tsid.tag.as_ref(), list.count()))
     }
 
+    /// Each GTID as UUID, tag and sequence number, in printing order. The iterator is lazy: a set may hold billions.
+    ///
+    /// ```
+    /// let set: bloodraven_gtid::GtidSet = "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-2:5:shell:7".parse()?;
+    /// let numbers: Vec<_> = set.gtids().map(|(_, tag, number)| (tag.is_some(), number)).collect();
+    /// assert_eq!(numbers, [(false, 1), (false, 2), (false, 5), (true, 7)]);
+    /// # Ok::<(), bloodraven_gtid::ParseGtidError>(())
+    /// ```
+    pub fn gtids(&self) -> impl Iterator<Item = (Uuid, Option<&Tag>, u64)> + '_ {
+        self.sources.iter().flat_map(|(tsid, list)| {
+            let numbers = list
+                .as_slice()
+                .iter()
+                .flat_map(|interval| interval.start()..=interval.end());
+            numbers.map(|number| (tsid.uuid, tsid.tag.as_ref(), number))
+        })
+    }
+
+    /// Each GTID as a set of its own, which prints as `gtid_next` takes it.
+    pub fn singletons(&self) -> impl Iterator<Item = Self> + '_ {
+        self.gtids().filter_map(|(uuid, tag, number)| {
+            let mut single = Self::new();
+            single.insert_interval(uuid, tag, number, number).ok().map(|()| single)
+        })
+    }
+
     /// The GTIDs that the server `uuid` originated, whatever their tags.
     #[must_use]
     pub fn only_from(&self, uuid: Uuid) -> Self {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::ApplicationSession;
 use bloodraven_types::ServerUuid;
-use bloodraven_types::inspection::{CommitWait, ServerSettings, WaitingCommit};
+use bloodraven_types::inspection::{ChannelSettings, CommitWait, ServerSettings, WaitingCommit};
 
 use crate::server::{Application, Server, Transaction};
 
@@ -26,21 +26,13 @@ impl Server {
 
     /// Commits an empty transaction for each GTID.
     pub(crate) fn commit_empty(&mut self, transactions: &GtidSet, at: Duration) {
-        // Simulated servers number their transactions from 1, and commit few.
-        for uuid in transactions.uuids() {
-            let missing = transactions.only_from(uuid).subtract(&self.executed);
-            let numbers = (1..).filter(|number| missing.contains_gtid(uuid, None, *number));
-            for number in numbers.take(usize::try_from(missing.count()).unwrap_or_default()) {
-                let origin = ServerUuid::new(uuid);
-                self.apply(
-                    Transaction {
-                        origin,
-                        number,
-                        has_gtid: true,
-                    },
-                    at,
-                );
-            }
+        for (uuid, _, number) in transactions.subtract(&self.executed).gtids() {
+            let transaction = Transaction {
+                origin: ServerUuid::new(uuid),
+                number,
+                has_gtid: true,
+            };
+            self.apply(transaction, at);
         }
         self.without_data = self.without_data.union(transactions);
     }
@@ -72,6 +64,20 @@ impl Server {
                 .insert(name.to_owned(), if is_on { "ON" } else { "OFF" }.to_owned());
         }
         settings
+    }
+
+    /// The channel settings that a test has given it, or else those of its channels.
+    pub(crate) fn reported_channels(&self, now: Duration) -> Vec<ChannelSettings> {
+        if !self.settings.channels.is_empty() {
+            return self.settings.channels.clone();
+        }
+        let reported = self.channels.iter().map(|channel| {
+            let mut settings = ChannelSettings::default();
+            settings.auto_position = true;
+            settings.connecting = channel.io_started && now < channel.connected_at;
+            settings
+        });
+        reported.collect()
     }
 
     /// The commit that has waited longest for an acknowledgement.

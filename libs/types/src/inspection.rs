@@ -40,6 +40,8 @@ pub struct ChannelSettings {
     pub source: String,
     /// Whether it uses GTID auto-positioning.
     pub auto_position: bool,
+    /// Whether the receiver is started and has not reached its source yet.
+    pub connecting: bool,
     /// The kind of `UNTIL` condition that the applier was last started with, such as `SQL_BEFORE_GTIDS`.
     pub until: Option<String>,
     /// Options of `CHANGE REPLICATION SOURCE TO` that differ from the default and that the controllers do not set, such as

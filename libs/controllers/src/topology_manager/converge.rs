@@ -23,8 +23,8 @@ use crate::common::partial_transaction::{self, Forgotten};
 use crate::common::step_context::StepContext;
 use crate::common::{prepared, role};
 
-/// How long a receiver may take to connect: a dozen round trips over a long way.
-const CONNECTS: Duration = Duration::from_secs(16);
+/// The longest pause between two starts of a receiver that was stopped without an error: commits may wait for its acknowledgements.
+const STOPPED_RECEIVER_PAUSE: Duration = Duration::from_secs(16);
 
 /// Between two looks at the sessions that are being ended.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
@@ -216,10 +216,20 @@ async fn look<D: Database, S: GroupStore, C: Clock>(
             harmless,
         }));
     };
+    let has_no_error = stopped.reason == ConvergenceReason::SourceMismatch;
+    // A restart would begin the handshake again. MySQL ends one that takes too long with an error.
+    if has_no_error
+        && session
+            .channel_settings()
+            .await?
+            .iter()
+            .any(|channel| channel.connecting)
+    {
+        return Ok(Looked::Done(stopped));
+    }
     let (site, now) = (&session.address().site, ctx.clock.monotonic());
-    // One that was stopped on purpose looks as if it connected, and commits may wait for its acknowledgements.
-    let begins = if stopped.reason == ConvergenceReason::SourceMismatch {
-        ctx.restarts.begin_within(CONNECTS, key, site, now)
+    let begins = if has_no_error {
+        ctx.restarts.begin_within(STOPPED_RECEIVER_PAUSE, key, site, now)
     } else {
         ctx.restarts.begin(key, site, now)
     };

@@ -160,12 +160,13 @@ fn a_slow_connection_comes_about() {
     for _ in 0..60 {
         let pass = converge(&ctx, &group.key, site(SOURCE), site(PEER));
         if world.run(pass).unwrap().unwrap().state == ConvergenceState::Converged {
+            assert_eq!(starts, 1);
             return;
         }
         let role_changes = world.journal().role_changes(PEER);
         let started = role_changes.iter().filter(|kind| **kind == Kind::StartReplica).count();
         if started > starts {
-            let connected = world.time.now() + Duration::from_secs(12);
+            let connected = world.time.now() + Duration::from_secs(30);
             world
                 .state()
                 .change(PEER, |server| server.channels[0].connected_at = connected);

@@ -84,9 +84,9 @@ impl MysqlSession {
     }
 
     pub(super) async fn commit_empty_transactions(&self, transactions: &GtidSet) -> Result<(), DatabaseError> {
-        let mut statements: Vec<String> = single_gtids(transactions)
-            .iter()
-            .map(|gtid| format!("SET SESSION gtid_next = {}; BEGIN; COMMIT", quoted(gtid)))
+        let mut statements: Vec<String> = transactions
+            .singletons()
+            .map(|gtid| format!("SET SESSION gtid_next = {}; BEGIN; COMMIT", quoted(&gtid.to_string())))
             .collect();
         statements.push("SET SESSION gtid_next = 'AUTOMATIC'".to_owned());
         let statement = Statement::changing(statements.join("; ")).shown_as("COMMIT empty transactions");
@@ -143,24 +143,6 @@ fn events(answer: &Answer) -> Result<Vec<Event>, Malformation> {
     rows(answer, 0).iter().map(event).collect()
 }
 
-/// Each GTID of a set as `gtid_next` takes it: `uuid:number` or `uuid:tag:number`.
-fn single_gtids(set: &GtidSet) -> Vec<String> {
-    let mut gtids = Vec::new();
-    for origin in set.to_string().split(',') {
-        let mut parts = origin.trim().split(':');
-        let uuid = parts.next().unwrap_or_default();
-        let mut prefix = uuid.to_owned();
-        for part in parts {
-            let (first, last) = part.split_once('-').unwrap_or((part, part));
-            match (first.parse::<u64>(), last.parse::<u64>()) {
-                (Ok(first), Ok(last)) => gtids.extend((first..=last).map(|number| format!("{prefix}:{number}"))),
-                _ => prefix = format!("{uuid}:{part}"),
-            }
-        }
-    }
-    gtids
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -204,15 +186,5 @@ mod tests {
         ] {
             assert!(finds_change(&[("Gtid", "2"), ("Query", "BEGIN"), event]), "{event:?}");
         }
-    }
-
-    /// Intervals and tags are expanded into single GTIDs.
-    #[test]
-    fn a_set_is_expanded_into_single_gtids() {
-        let set = format!("{UUID}:1-2:5:shell:7").parse().unwrap();
-        assert_eq!(
-            single_gtids(&set),
-            ["1", "2", "5", "shell:7"].map(|rest| format!("{UUID}:{rest}"))
-        );
     }
 }

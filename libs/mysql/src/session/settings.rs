@@ -119,6 +119,7 @@ fn channels(answer: &Answer) -> Result<Vec<ChannelSettings>, Malformation> {
         channel.name = text(row, "Channel_Name")?;
         channel.source = format!("{}:{}", text(row, "Source_Host")?, text(row, "Source_Port")?);
         channel.auto_position = column(row, "Auto_Position")?;
+        channel.connecting = text(row, "Replica_IO_Running")? == "Connecting";
         channel.until = Some(text(row, "Until_Condition")?).filter(|condition| condition != "None");
         for configuration in rows(answer, 1) {
             if text(configuration, "name")? == channel.name {

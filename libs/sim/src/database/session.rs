@@ -120,7 +120,7 @@ impl DatabaseSession for SimSession {
     }
 
     async fn channel_settings(&mut self) -> Result<Vec<ChannelSettings>, DatabaseError> {
-        self.inspect(|server, _| server.settings.channels.clone()).await
+        self.inspect(|server, now| server.reported_channels(now)).await
     }
 
     async fn commit_activity(&mut self) -> Result<CommitActivity, DatabaseError> {

@@ -50,7 +50,9 @@ pub(super) async fn reconcile<D: Database, S: GroupStore, C: Clock>(
     }
     let committed = if semi_sync.is_some_and(|source| source.clients == source.wait_for) {
         // The replica is not sent a GTID that it has, so it does not acknowledge it. Only a later commit ends that wait.
-        let Some(first) = first_gtid(errant) else { return Ok(()) };
+        let Some(first) = errant.singletons().next() else {
+            return Ok(());
+        };
         let mut other = ctx.sessions.checked(&address).await?;
         let (committed, released) = futures::join!(
             session.commit_empty(&first),
@@ -90,18 +92,4 @@ async fn release(
         }
     }
     Ok(())
-}
-
-/// The first GTID of a set, which reads `uuid[:tag]:first[-last]…`.
-fn first_gtid(set: &GtidSet) -> Option<GtidSet> {
-    let text = set.to_string();
-    let mut parts = text.split(',').next()?.split(':');
-    let (uuid, second) = (parts.next()?, parts.next()?);
-    let is_tag = !second.starts_with(|c: char| c.is_ascii_digit());
-    let (tag, interval) = if is_tag {
-        (format!("{second}:"), parts.next()?)
-    } else {
-        (String::new(), second)
-    };
-    format!("{uuid}:{tag}{}", interval.split('-').next()?).parse().ok()
 }
