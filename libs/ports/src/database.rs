@@ -46,6 +46,15 @@ pub struct BlockedApplier {
     pub sessions: Vec<ApplicationSession>,
 }
 
+/// Statements that wait for the metadata lock of a table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TableLocks {
+    /// How long the statement has waited that has waited longest for a table's metadata lock.
+    pub longest_wait: Option<Duration>,
+    /// The sessions that hold such a lock. Without the performance schema, every application session that does not wait is listed.
+    pub holders: Vec<ApplicationSession>,
+}
+
 /// The authority lock was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AuthorityTaken {
@@ -222,6 +231,9 @@ pub trait DatabaseSession: Send + 'static {
 
     /// The applier's wait for a lock, if it has one.
     fn blocked_applier(&mut self) -> impl Future<Output = Result<Option<BlockedApplier>, DatabaseError>> + Send;
+
+    /// Who waits for table locks and who holds them; nothing when no statement waits.
+    fn table_locks(&mut self) -> impl Future<Output = Result<Option<TableLocks>, DatabaseError>> + Send;
 
     /// Whether the server's binary log proves that none of these transactions changes data.
     fn changes_no_data(&mut self, transactions: &GtidSet) -> impl Future<Output = Result<bool, DatabaseError>> + Send;

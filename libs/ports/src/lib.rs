@@ -31,7 +31,7 @@ pub use cache::{Cache, CacheAddress, CacheError, CacheTaken, CacheTakeover, Take
 pub use clock::Clock;
 pub use database::{
     ApplicationSession, AuthorityTaken, BlockedApplier, Database, DatabaseError, DatabaseSession, ReplicationSource,
-    ServerAddress,
+    ServerAddress, TableLocks,
 };
 pub use leadership::{LeaderError, LeaderStore, Leadership};
 pub use lease::{CERTIFICATE_END_TOLD_FROM, LeaseError, LeaseStore, SidecarError, Sidecars};

@@ -41,6 +41,11 @@ pub trait Work: Send + Sync + 'static {
         async {}
     }
 
+    /// Watches for late consequences of a command that is complete. The process does not wait for this when it ends.
+    fn watch(&self, _about: RunRef, _fact: Fact) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
     /// A run is live: open what its commands will need, so that no handshake is on the write-outage path.
     fn warm(&self, group: &GroupKey) -> impl Future<Output = ()> + Send;
 }
@@ -176,15 +181,18 @@ pub async fn serve<W: Work, B: Bus, R: Receipt>(
     let commands = Commands { work, bus, count };
     let mut slot = CommandSlot::default();
     let mut running = FuturesUnordered::<Running<'_>>::new();
+    let mut watching = FuturesUnordered::new();
     let mut heard = std::pin::pin!(heard.fuse());
     loop {
         let next = select_biased! {
             ended = running.select_next_some() => {
                 if let Some((about, name, fact)) = ended {
+                    watching.extend(fact.clone().map(|fact| work.watch(about.clone(), fact).boxed()));
                     slot.finished(&about, name, fact);
                 }
                 continue;
             }
+            () = watching.select_next_some() => continue,
             next = heard.next() => next,
         };
         match next {

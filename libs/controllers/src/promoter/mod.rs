@@ -4,6 +4,7 @@ pub mod promote;
 pub mod promote_candidate;
 mod receivers;
 pub mod restore;
+mod table_locks;
 
 use bloodraven_ports::{Clock, Database, GroupStore};
 use bloodraven_types::{Command, Fact, GroupKey, RunRef};
@@ -36,6 +37,12 @@ impl<D: Database, S: GroupStore, C: Clock> Work for Promoter<D, S, C> {
     async fn afterwards(&self, about: &RunRef, fact: &Fact) {
         if fact.is_promotion() {
             converge::bring_followers(&self.0, about).await;
+        }
+    }
+
+    async fn watch(&self, about: RunRef, fact: Fact) {
+        if matches!(fact, Fact::CandidatePromoted(_)) {
+            table_locks::release(&self.0, &about).await;
         }
     }
 

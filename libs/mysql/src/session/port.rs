@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     ApplicationSession, AuthorityTaken, BlockedApplier, BlockingSession, DatabaseError, DatabaseSession,
-    GuardObservation, ReplicationSource, ServerAddress, ServerObservation,
+    GuardObservation, ReplicationSource, ServerAddress, ServerObservation, TableLocks,
 };
 use bloodraven_types::ServerUuid;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings};
@@ -166,6 +166,10 @@ impl DatabaseSession for MysqlSession {
 
     async fn commit_activity(&mut self) -> Result<CommitActivity, DatabaseError> {
         self.read_commit_activity().await
+    }
+
+    async fn table_locks(&mut self) -> Result<Option<TableLocks>, DatabaseError> {
+        self.read_table_locks().await
     }
 
     async fn blocked_applier(&mut self) -> Result<Option<BlockedApplier>, DatabaseError> {

@@ -4,7 +4,9 @@
 //! returned. The server names the cause only in its error log. A semi-sync source waits for the acknowledgement of a transaction even if it
 //! did not send it because the replica already had its GTID.
 
-use bloodraven_ports::{BlockedApplier, DatabaseError};
+use std::time::Duration;
+
+use bloodraven_ports::{BlockedApplier, DatabaseError, TableLocks};
 use bloodraven_types::inspection::{CommitActivity, CommitWait, WaitingCommit};
 
 use super::MysqlSession;
@@ -35,7 +37,38 @@ const APPLIER_WAIT: &str = "SELECT IF(p.state LIKE 'Waiting for%lock', p.state, 
      JOIN performance_schema.threads holder ON holder.thread_id = waits.holding \
      WHERE waiter.name REGEXP '/(replica|slave)_(sql|worker)$' AND holder.processlist_id IS NOT NULL";
 
+/// The statements that wait for a table, and the sessions that hold it. The second result is empty without the performance schema.
+const TABLE_WAITS: &str = "SELECT id AS id, time AS seconds FROM information_schema.processlist WHERE state = 'Waiting for table metadata lock'; \
+     SELECT holder.processlist_id AS id FROM performance_schema.metadata_locks w JOIN performance_schema.metadata_locks h \
+     ON h.object_type = w.object_type AND h.object_schema = w.object_schema AND h.object_name = w.object_name \
+     JOIN performance_schema.threads holder ON holder.thread_id = h.owner_thread_id \
+     WHERE w.object_type = 'TABLE' AND w.lock_status = 'PENDING' AND h.lock_status = 'GRANTED' AND holder.processlist_id IS NOT NULL";
+
 impl MysqlSession {
+    pub(super) async fn read_table_locks(&self) -> Result<Option<TableLocks>, DatabaseError> {
+        let parse = |answer: &Answer| {
+            let waiter = |row| Ok((column::<u64>(row, "id")?, column::<u64>(row, "seconds")?));
+            let waiters = rows(answer, 0)
+                .iter()
+                .map(waiter)
+                .collect::<Result<Vec<_>, Malformation>>()?;
+            let holders = rows(answer, 1)
+                .iter()
+                .map(|row| column(row, "id"))
+                .collect::<Result<Vec<u64>, _>>()?;
+            Ok((!waiters.is_empty()).then_some((waiters, holders)))
+        };
+        let statement = Statement::reading(TABLE_WAITS).shown_as("SELECT the table locks that statements wait for");
+        let Some((waiters, known)) = self.read(statement, self.statement_timeout(), parse).await? else {
+            return Ok(None);
+        };
+        let mut holders = self.applications().await?;
+        holders.retain(|session| {
+            waiters.iter().all(|(id, _)| *id != session.id) && (known.is_empty() || known.contains(&session.id))
+        });
+        let longest_wait = waiters.iter().map(|(_, seconds)| Duration::from_secs(*seconds)).max();
+        Ok(Some(TableLocks { longest_wait, holders }))
+    }
     pub(super) async fn read_commit_activity(&self) -> Result<CommitActivity, DatabaseError> {
         let text = format!(
             "{WAITING_COMMIT}; SELECT @@GLOBAL.gtid_executed AS gtid_executed, @@GLOBAL.gtid_owned AS gtid_owned; {}",

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     ApplicationSession, AuthorityTaken, BlockedApplier, BlockingSession, DatabaseError, DatabaseSession,
-    GuardObservation, ReplicationSource, SemiSync, ServerAddress, ServerExamination, ServerObservation,
+    GuardObservation, ReplicationSource, SemiSync, ServerAddress, ServerExamination, ServerObservation, TableLocks,
 };
 use bloodraven_types::ServerUuid;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings};
@@ -138,6 +138,11 @@ impl DatabaseSession for SimSession {
             state: "Waiting for table metadata lock".to_owned(),
             sessions: vec![holder],
         }))
+    }
+
+    async fn table_locks(&mut self) -> Result<Option<TableLocks>, DatabaseError> {
+        // A simulated dump blocks only the applier.
+        Ok(None)
     }
 
     async fn changes_no_data(&mut self, transactions: &GtidSet) -> Result<bool, DatabaseError> {

@@ -26,6 +26,26 @@ async fn a_dump_that_blocks_the_target_is_killed() -> TestResult {
     Ok(())
 }
 
+/// A dump on a target that has nothing left to apply is killed once it blocks writes, with and without the performance schema.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dump_that_blocks_the_new_primary_is_killed() -> TestResult {
+    for performance_schema in [true, false] {
+        let mut options = options("idle-dump");
+        options.lab.performance_schema = performance_schema;
+        let stack = start(options).await?;
+        insert(&stack, IAD, 20).await?;
+        catch_up(&stack, PDX, IAD).await?;
+        let mut dump = application(&stack, PDX).await?;
+        dump.query_drop("LOCK TABLES app.orders READ LOCAL").await?;
+        stack.lab().kill(&mysqld(IAD)).await?;
+
+        is_promoted(&stack, PDX).await?;
+        tokio::time::timeout(PATIENCE, insert(&stack, PDX, 1)).await??;
+        assert!(!is_open(&mut dump).await);
+    }
+    Ok(())
+}
+
 /// A dump that the controllers' account may not kill is named with the statement that ends it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_protected_dump_is_named() -> TestResult {

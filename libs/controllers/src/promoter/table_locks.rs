@@ -1,0 +1,72 @@
+//! Kills a dump that still holds table locks on a site after an emergency failover has promoted it.
+//!
+//! A dump that blocks the applier is killed before the promotion. With nothing left to apply it goes unnoticed until applications write.
+
+use std::time::Duration;
+
+use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_types::{Group, RunRef};
+
+use crate::common::step_context::StepContext;
+
+/// How long after `fenceGrace` applications may take to find the new primary.
+const CLIENTS_ARRIVE: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Watches the new primary for as long as a session from its time as a replica may hold a table lock.
+pub(super) async fn release<D: Database, S: GroupStore, C: Clock>(ctx: &StepContext<D, S, C>, about: &RunRef) {
+    let Ok(group) = ctx.store.get(&about.group).await else {
+        return;
+    };
+    let run = group
+        .status
+        .emergency
+        .as_deref()
+        .filter(|run| run.run_id == about.run_id);
+    let Some(site) = run.and_then(|run| group.site(run.target_site.as_ref()?)) else {
+        return;
+    };
+    let watched = async {
+        let mut session = ctx.sessions.checked(&ServerAddress::administrative(site)).await?;
+        watch(ctx, &group, &mut session).await?;
+        ctx.sessions.put(session);
+        Ok::<(), DatabaseError>(())
+    };
+    if let Err(error) = watched.await {
+        tracing::warn!(group = %group.key, site = %site.name, %error, "cannot check the new primary for table locks");
+    }
+}
+
+async fn watch<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    session: &mut D::Session,
+) -> Result<(), DatabaseError> {
+    let grace = group.spec.planned_failover.fence_grace.get();
+    let deadline = ctx.clock.monotonic() + grace + CLIENTS_ARRIVE;
+    // Sessions that connect later are the applications' own, and may lock what they like.
+    let mut readers = session.application_sessions().await?;
+    loop {
+        if readers.is_empty() || ctx.clock.monotonic() >= deadline {
+            return Ok(());
+        }
+        if let Some(locks) = session.table_locks().await?
+            && locks.longest_wait.is_some_and(|wait| wait >= grace)
+        {
+            readers.retain(|reader| locks.holders.iter().any(|holder| holder.id == reader.id));
+            break;
+        }
+        ctx.clock.sleep(POLL_INTERVAL).await;
+    }
+    let denied = session.kill_all(&readers).await?;
+    let site = &session.address().site;
+    for reader in &readers {
+        let (id, user) = (reader.id, &reader.user);
+        if denied.contains(&id) {
+            tracing::warn!(group = %group.key, %site, session = id, user, "writes on the new primary wait for a table lock that this session may hold; the controllers' account may not kill it (SYSTEM_USER), so run KILL with its id there");
+        } else {
+            tracing::warn!(group = %group.key, %site, session = id, user, "killed a session whose table locks blocked writes on the new primary");
+        }
+    }
+    Ok(())
+}
