@@ -80,7 +80,7 @@ x-valkey: &valkey
   depends_on: { setup: { condition: service_completed_successfully } }
 
 x-dragonfly: &dragonfly
-  image: ${DRAGONFLY_IMAGE:-docker.dragonflydb.io/dragonflydb/dragonfly:v1.34.2}
+  image: ${DRAGONFLY_IMAGE:-docker.dragonflydb.io/dragonflydb/dragonfly:v1.40.1}
   restart: unless-stopped
   profiles: [dragonfly]
   ulimits: { memlock: -1 }

@@ -1,5 +1,5 @@
 # The target was cut off, and the role is moved to it as soon as its MySQL follows again. TCP repeats a lost packet less and less often: a connection
-# between the caches that was kept through the cut is silent for 20 s more, and the run waits for it behind the fence. It has to end within the bound all the same.
+# between the caches that was kept through the cut is silent for 20 s more. Admission replaces it before the fence.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
@@ -9,7 +9,7 @@ metadata:
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
-    chaos.bloodraven.shipstream.io/without-a-writer: 35s
+    chaos.bloodraven.shipstream.io/without-a-writer: 5s
     chaos.bloodraven.shipstream.io/during: failover-afterwards
     chaos.bloodraven.shipstream.io/runs-end: Succeeded
 spec:

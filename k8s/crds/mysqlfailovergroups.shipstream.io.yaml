@@ -143,6 +143,13 @@ spec:
                         maxLength: 253
                         minLength: 1
                         type: string
+                      username:
+                        description: >-
+                          The ACL user that the password belongs to; by default the server's `default`
+                          user.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
                     required:
                     - secretName
                     type: object
@@ -158,7 +165,7 @@ spec:
                     properties:
                       maxSyncWait:
                         default: 30s
-                        description: How long the target cache may take, 1s to 10m.
+                        description: How long a target cache that is making progress may take, 1s to 10m.
                         maxLength: 32
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
                         type: string
@@ -699,6 +706,11 @@ spec:
                         name:
                           description: The site.
                           type: string
+                        podUID:
+                          description: >-
+                            The UID of the master's pod. A master that does not answer is replaced once
+                            this pod is deleted.
+                          type: string
                         reachable:
                           description: Whether it answers.
                           type: boolean
@@ -717,6 +729,19 @@ spec:
                           type: string
                         sourceHost:
                           description: Whom it follows, `host:port`.
+                          type: string
+                        staleReason:
+                          description: Why a cache's data is not current (`status.dragonfly.sites[].staleReason`).
+                          enum:
+                          - Superseded
+                          - Restarted
+                          - Detached
+                          type: string
+                        startTime:
+                          description: >-
+                            When its process started, to within a few seconds. A later time reveals a
+                            restart.
+                          format: date-time
                           type: string
                         syncInProgress:
                           description: Whether a full synchronisation is under way.
@@ -1186,6 +1211,9 @@ spec:
                   admission:
                     description: The wait before the claim.
                     properties:
+                      cacheSkipReason:
+                        description: Why the run leaves the cache where it is, as found before the fence.
+                        type: string
                       deadlineTime:
                         description: When an ungranted request ends.
                         type: string

@@ -186,11 +186,12 @@ impl Setup<'_> {
     fn caches(&self) -> anyhow::Result<()> {
         let password = &self.state.credentials.valkey.password;
         let folder = self.folder("caches")?;
-        let valkey = format!("protected-mode no\nrequirepass {password}\nprimaryauth {password}\n");
+        // A master that restarted without its data would erase that of its replicas. Valkey keeps it on disk; Dragonfly's replicas refuse it.
+        let valkey = format!("protected-mode no\nappendonly yes\nrequirepass {password}\nprimaryauth {password}\n");
         folder.write("valkey.conf", &valkey)?;
         folder.write(
             "dragonfly.flags",
-            &format!("--requirepass={password}\n--masterauth={password}\n"),
+            &format!("--requirepass={password}\n--masterauth={password}\n--break_replication_on_master_restart=true\n--dbfilename=dump\n"),
         )?;
         let secret = json!({
             "apiVersion": "v1",

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use bloodraven_controllers::common::watched_groups;
-use bloodraven_controllers::dragonfly_promoter::{PassReport, look_after, without_cache_is_gone};
+use bloodraven_controllers::dragonfly_promoter::{PassReport, check_cache, look_after, without_cache_is_gone};
 use bloodraven_service::Context;
 use bloodraven_types::Group;
+use bloodraven_types::cache::CacheSiteRole;
+use bloodraven_types::group::CACHE_READY_CONDITION;
 use bloodraven_worker::{Clients, group_news};
 use futures::StreamExt;
 
@@ -16,7 +18,20 @@ use crate::work::PromoterContext;
 const PROMOTIONS: &str = "bloodraven_dragonfly_promotions_total";
 const SITE_UP: &str = "bloodraven_dragonfly_site_up";
 
+const READY: &str = "bloodraven_dragonfly_ready";
+const MASTER_UP: &str = "bloodraven_dragonfly_master_up";
+const LOSSES: &str = "bloodraven_dragonfly_session_losses_total";
+
 pub(crate) fn describe() {
+    metrics::describe_gauge!(
+        READY,
+        "Whether one cache of a group is the master and all others replicate from it."
+    );
+    metrics::describe_gauge!(MASTER_UP, "Whether the cache master of a group answers.");
+    metrics::describe_counter!(
+        LOSSES,
+        "Failures of a cache master that may have lost sessions, by group."
+    );
     metrics::describe_counter!(
         PROMOTIONS,
         "Cache promotions outside planned failovers, by group, target site and result."
@@ -27,6 +42,7 @@ pub(crate) fn describe() {
 /// Watches the groups and looks after the caches of each.
 pub(crate) fn spawn(context: &Context<PromoterConfig>, clients: &Clients, ctx: PromoterContext, passwords: Passwords) {
     let news = group_news(context, clients, "caches").map(without_cache_is_gone);
+    answer_inquiries(context, clients, ctx.clone(), passwords.clone());
     let (cancel, tasks) = (context.cancel.clone(), context.tasks.clone());
     let caches = watched_groups::look_after(
         news,
@@ -48,7 +64,35 @@ pub(crate) fn spawn(context: &Context<PromoterConfig>, clients: &Clients, ctx: P
     context.tasks.spawn_loop("caches", caches);
 }
 
+/// Answers whether the caches of a group can move with a planned failover.
+fn answer_inquiries(context: &Context<PromoterConfig>, clients: &Clients, ctx: PromoterContext, passwords: Passwords) {
+    let (connection, cancel) = (clients.connection.clone(), context.cancel.clone());
+    context.tasks.spawn("cache inquiries", async move {
+        let (ctx, passwords) = (&ctx, &passwords);
+        let answering = bloodraven_bus::answer_caches(&connection, |inquiry| async move {
+            Box::pin(check_cache(ctx, &inquiry, |group| async move {
+                passwords.refresh(&group).await
+            }))
+            .await
+        });
+        if let Some(Err(error)) = cancel.run_until_cancelled(answering).await {
+            tracing::warn!(%error, "inquiries about caches are not answered");
+        }
+    });
+}
+
 fn report(group: &Group, tended: &PassReport) {
+    let (namespace, name) = (&group.key.namespace, &group.key.name);
+    // Also by zero: a counter that first appears at one shows no increase.
+    metrics::counter!(LOSSES, "namespace" => namespace.clone(), "group" => name.clone())
+        .increment(u64::from(tended.lost_sessions));
+    if let (Some(ready), Some(status)) = (group.condition(CACHE_READY_CONDITION), &group.status.dragonfly) {
+        let has_master = status.sites.iter().any(|site| site.role == CacheSiteRole::Master);
+        metrics::gauge!(READY, "namespace" => namespace.clone(), "group" => name.clone())
+            .set(f64::from(ready.status == "True"));
+        metrics::gauge!(MASTER_UP, "namespace" => namespace.clone(), "group" => name.clone())
+            .set(f64::from(has_master));
+    }
     if let Some((target, result)) = &tended.promoted {
         metrics::counter!(
             PROMOTIONS,

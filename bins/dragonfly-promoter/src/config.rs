@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bloodraven_cache::{CacheOptions, CacheTls};
+use bloodraven_cache::{CacheOptions, CacheTls, ClientIdentity};
 use bloodraven_service::config::{CommonConfig, Config, Problems, duration};
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,7 @@ pub(crate) struct CacheConfig {
     /// Bound on opening and authenticating a connection.
     #[serde(with = "duration")]
     connect_timeout: Duration,
-    /// Bound on one command. A takeover has the group's `maxSyncWait`.
+    /// Bound on one command. A takeover has a timeout of its own.
     #[serde(with = "duration")]
     command_timeout: Duration,
     /// Encryption of the connections.
@@ -39,6 +39,10 @@ pub(crate) struct CacheTlsConfig {
     mode: CacheTlsMode,
     /// Certificates (PEM) to trust. Default: those of the system.
     ca_file: Option<PathBuf>,
+    /// The client certificate (PEM), for servers that require one.
+    cert_file: Option<PathBuf>,
+    /// The private key (PEM) of that certificate.
+    key_file: Option<PathBuf>,
 }
 
 /// The names are those of `mysql.tls.mode`.
@@ -82,6 +86,10 @@ impl PromoterConfig {
                 CacheTlsMode::Disabled => CacheTls::Disabled,
                 CacheTlsMode::VerifyIdentity => CacheTls::Verified {
                     certificate_authority: tls.ca_file,
+                    identity: tls
+                        .cert_file
+                        .zip(tls.key_file)
+                        .map(|(certificate, key)| ClientIdentity { certificate, key }),
                 },
             },
             ..CacheOptions::default()
@@ -107,18 +115,28 @@ impl Config for PromoterConfig {
         ] {
             problems.duration_within(key, value, bounds[0], bounds[1]);
         }
-        if self.cache.tls.mode == CacheTlsMode::Disabled && self.cache.tls.ca_file.is_some() {
-            problems.add(
-                "cache.tls.ca-file",
-                "is given but nothing is verified",
-                "set cache.tls.mode = \"verify-identity\"",
-            );
+        let tls = &self.cache.tls;
+        for (key, file) in [
+            ("cache.tls.ca-file", &tls.ca_file),
+            ("cache.tls.cert-file", &tls.cert_file),
+            ("cache.tls.key-file", &tls.key_file),
+        ] {
+            if tls.mode == CacheTlsMode::Disabled && file.is_some() {
+                problems.add(
+                    key,
+                    "is given but nothing is verified",
+                    "set cache.tls.mode = \"verify-identity\"",
+                );
+            }
+            if file.as_deref().is_some_and(|path| !path.is_file()) {
+                problems.add(key, "there is no such file", "give the path of a PEM file");
+            }
         }
-        if self.cache.tls.ca_file.as_deref().is_some_and(|path| !path.is_file()) {
+        if tls.cert_file.is_some() != tls.key_file.is_some() {
             problems.add(
-                "cache.tls.ca-file",
-                "there is no such file",
-                "give the path of a PEM file",
+                "cache.tls.cert-file",
+                "and cache.tls.key-file belong together",
+                "set both or neither",
             );
         }
     }

@@ -1,6 +1,6 @@
 //! The caches' passwords: read from the groups' Secrets, kept in memory only.
 
-use bloodraven_cache::CachePasswords;
+use bloodraven_cache::{CacheLogin, CachePasswords};
 use bloodraven_kubernetes::KubernetesCaches;
 use bloodraven_types::Group;
 
@@ -20,7 +20,12 @@ impl Passwords {
     pub(crate) async fn refresh(&self, group: &Group) {
         match self.caches.password(group).await {
             Ok(password) => {
-                if self.known.set(&group.key, password) {
+                let auth = group.spec.dragonfly.as_ref().and_then(|cache| cache.auth.as_ref());
+                let username = auth.and_then(|auth| auth.username.clone());
+                if self
+                    .known
+                    .set(&group.key, password.map(|password| CacheLogin { username, password }))
+                {
                     tracing::info!(group = %group.key, "the caches' password was read");
                 }
             }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bloodraven_setup::{
-    Finding, Objects, Pods, Severity, Survey, clocks, judge_group, needs, server_certificates, worst,
+    BREAK_ON_RESTART, Finding, Objects, Pods, Severity, Survey, clocks, judge_group, needs, server_certificates, worst,
 };
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::words::SiteRole;
@@ -89,6 +89,10 @@ async fn objects(server: &Server, group: &Group) -> Objects {
         Ok(pods) => objects.pods = Some(pods),
         Err(error) => objects.unseen.push(format!("the sites' pods ({})", told(&error))),
     }
+    match protected_caches(server, group).await {
+        Ok(protected) => objects.protected_caches = protected,
+        Err(error) => objects.unseen.push(format!("the caches' pods ({})", told(&error))),
+    }
     if group.spec.dns.as_ref().is_some_and(|dns| dns.rfc2136.is_none()) {
         match endpoint(server, group).await {
             Ok(targets) => objects.dns = Some(targets),
@@ -150,22 +154,51 @@ async fn ask_controllers(server: &Server, group: &Group, objects: &mut Objects) 
 async fn pods(server: &Server, group: &Group) -> Result<BTreeMap<SiteName, Pods>, kube::Error> {
     let mut found = BTreeMap::new();
     for site in &group.spec.sites {
-        let selector = if site.pod_selector.is_empty() {
-            format!(
-                "app.kubernetes.io/name=mysql,app.kubernetes.io/instance={},shipstream.io/site={}",
-                group.key.name, site.name
-            )
-        } else {
-            let labels = site.pod_selector.iter().map(|(key, value)| format!("{key}={value}"));
-            labels.collect::<Vec<_>>().join(",")
-        };
-        let pods = pods::list(server, &group.key.namespace, &ListParams::default().labels(&selector)).await?;
+        let pods = site_pods(server, group, (&site.name, "mysql"), &site.pod_selector).await?;
         let is_primary = |pod: &&Pod| pod.label("shipstream.io/role") == Some("primary");
         let counted = Pods {
             count: pods.len(),
             primary: pods.iter().filter(is_primary).count(),
         };
         found.insert(site.name.clone(), counted);
+    }
+    Ok(found)
+}
+
+/// The pods of one program at a site: those of its own selector, or else those with the usual labels.
+async fn site_pods(
+    server: &Server,
+    group: &Group,
+    (site, program): (&SiteName, &str),
+    own: &BTreeMap<String, String>,
+) -> Result<Vec<Pod>, kube::Error> {
+    let selector = if own.is_empty() {
+        let name = &group.key.name;
+        format!("app.kubernetes.io/name={program},app.kubernetes.io/instance={name},shipstream.io/site={site}")
+    } else {
+        let labels = own.iter().map(|(key, value)| format!("{key}={value}"));
+        labels.collect::<Vec<_>>().join(",")
+    };
+    pods::list(server, &group.key.namespace, &ListParams::default().labels(&selector)).await
+}
+
+/// For each site whose cache pod shows its flags, whether they protect it from a restarted master.
+async fn protected_caches(server: &Server, group: &Group) -> Result<BTreeMap<SiteName, bool>, kube::Error> {
+    let mut found = BTreeMap::new();
+    for site in &group.spec.sites {
+        let Some(cache) = site
+            .dragonfly
+            .as_ref()
+            .filter(|_| group.cache_endpoint(&site.name).is_some())
+        else {
+            continue;
+        };
+        let pods = site_pods(server, group, (&site.name, "dragonfly"), &cache.pod_selector).await?;
+        let is_protected = pods
+            .iter()
+            .filter_map(|pod| pod.sets_dragonfly_flag(BREAK_ON_RESTART))
+            .min();
+        found.extend(is_protected.map(|is_protected| (site.name.clone(), is_protected)));
     }
     Ok(found)
 }

@@ -34,6 +34,35 @@ impl Pod {
         items(&self.0.data, "/spec/volumes").filter_map(|volume| volume.pointer("/secret/secretName")?.as_str())
     }
 
+    /// Whether a container turns a boolean flag of Dragonfly on. Not known when the flags may come from a file, a script or `envFrom`.
+    pub(crate) fn sets_dragonfly_flag(&self, flag: &str) -> Option<bool> {
+        let is_on = |value: &str| ["true", "t", "yes", "y", "1"].contains(&value.to_lowercase().as_str());
+        let mut is_certain = true;
+        for container in items(&self.0.data, "/spec/containers") {
+            let words = items(container, "/command").chain(items(container, "/args"));
+            let words: Vec<&str> = words
+                .filter_map(Value::as_str)
+                .flat_map(str::split_whitespace)
+                .collect();
+            let mut values = words
+                .iter()
+                .filter_map(|word| word.trim_start_matches('-').strip_prefix(flag));
+            if let Some(value) = values.next_back() {
+                return Some(value.strip_prefix('=').is_none_or(is_on));
+            }
+            let variable =
+                |name: &str| items(container, "/env").find(|one| one.get("name").and_then(Value::as_str) == Some(name));
+            if let Some(variable) = variable(&format!("DFLY_{flag}")) {
+                return variable.get("value")?.as_str().map(is_on);
+            }
+            let is_indirect = words
+                .iter()
+                .any(|word| word.contains("flagfile") || word.ends_with("sh"));
+            is_certain &= !is_indirect && variable("DFLY_flagfile").is_none() && container.get("envFrom").is_none();
+        }
+        is_certain.then_some(false)
+    }
+
     /// Whether a container's name, or a word that it is started with, ends with the name of the program.
     pub(crate) fn runs(&self, program: &str) -> bool {
         items(&self.0.data, "/spec/containers").any(|container| {
@@ -77,6 +106,28 @@ mod tests {
         for (container, expected) in cases {
             let pod = pod(&json!({ "containers": [{ "name": "proxy" }, container] }));
             assert_eq!(pod.runs("topology-manager"), expected, "{container}");
+        }
+    }
+
+    /// A flag of Dragonfly is found in each of its spellings, and is unknown where the pod does not show all flags.
+    #[test]
+    fn a_dragonfly_flag_is_read_in_every_spelling() {
+        for (container, expected) in [
+            (json!({ "args": ["--port=1", "--safe"] }), Some(true)),
+            (
+                json!({ "command": ["sh", "-c", "exec dragonfly -safe=TRUE"] }),
+                Some(true),
+            ),
+            (json!({ "env": [{ "name": "DFLY_safe", "value": "1" }] }), Some(true)),
+            (json!({ "args": ["--safe", "--safe=false"] }), Some(false)),
+            (json!({ "args": ["--nosafe"] }), Some(false)),
+            (json!({}), Some(false)),
+            (json!({ "args": ["--flagfile=/etc/flags"] }), None),
+            (json!({ "command": ["/start.sh"] }), None),
+            (json!({ "envFrom": [] }), None),
+        ] {
+            let pod = pod(&json!({ "containers": [container] }));
+            assert_eq!(pod.sets_dragonfly_flag("safe"), expected, "{container}");
         }
     }
 

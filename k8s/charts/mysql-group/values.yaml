@@ -92,16 +92,31 @@ certificates:
   # once, for ten years, and keeps them. Issuers sign in their own namespace alone, so this is refused with controllers.namespace elsewhere.
   certManager: false
 
-# Valkey beside MySQL: its leading server moves with the primary.
+# A cache beside MySQL, whose master moves with the primary.
 cache:
   enabled: false
+  # valkey or dragonfly. The engines do not read each other's files, so a change loses all sessions.
+  engine: valkey
   # A Secret with the key `password`. Default: the chart makes mysql-<group>-cache once; see accounts.existingSecret.
   existingSecret: ""
+  # Valkey's image.
   image:
     repository: valkey/valkey
     tag: "9"
     digest: ""
     pullPolicy: IfNotPresent
+  dragonfly:
+    # v1.37 or later.
+    image:
+      repository: docker.dragonflydb.io/dragonflydb/dragonfly
+      tag: v1.40.1
+      digest: ""
+      pullPolicy: IfNotPresent
+    threads: 1
+    # In MiB: at least 256 for each thread, and well below resources.limits.memory.
+    maxMemory: 384
+    # More flags, such as --snapshot_cron=*/5 * * * *.
+    extraArgs: []
   resources:
     requests:
       cpu: 50m

@@ -8,6 +8,7 @@ use async_nats::header::NATS_MESSAGE_ID;
 use async_nats::{Client, HeaderMap, HeaderValue};
 use bloodraven_messages::latest::{Kind, Message, Payload, encode};
 use bloodraven_ports::{Actor, Bus, BusError, Clock, PresenceReply};
+use bloodraven_types::cache::{CacheInquiry, CacheObstacle};
 use bloodraven_types::run::RunRef;
 use bloodraven_types::{Command, Fact, Group, Phase};
 use tokio::sync::{mpsc, watch};
@@ -15,9 +16,9 @@ use tokio::time::Instant;
 
 use crate::connection::Connection;
 use crate::error::Result;
-use crate::presence;
 use crate::recent::RecentMessages;
 use crate::repeat::{Outgoing, Repeater};
+use crate::{inquiry, presence};
 
 /// How many messages can wait to be handed to the client. A run has some 50; this is only full when the connection has
 /// been gone for long and the program goes on publishing.
@@ -161,6 +162,10 @@ impl<C: Clock> Bus for NatsBus<C> {
 
     async fn sign_of_life(&self, of: Actor<'_>) -> PresenceReply {
         presence::ask(&self.shared.client, of, SIGN_OF_LIFE).await
+    }
+
+    async fn check_cache(&self, inquiry: &CacheInquiry) -> Option<CacheObstacle> {
+        inquiry::ask_cache(&self.shared.client, inquiry).await
     }
 
     async fn announce(&self, group: &Group) -> std::result::Result<(), BusError> {

@@ -1,13 +1,12 @@
 //! The port on real servers.
 
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheTaken, CacheTakeover, TakeoverError};
-use bloodraven_types::cache::CacheObservation;
-use redis::{Cmd, Value, cmd};
+use bloodraven_types::cache::{CacheEngine, CacheReport};
+use redis::cmd;
 
 use crate::connections::{Connection, Connections};
-use crate::observe;
 use crate::options::{CacheOptions, CachePasswords};
-use crate::takeover;
+use crate::{clients, observe, sample, takeover};
 
 /// Cache servers over the Redis protocol. Clones share connections and passwords.
 #[derive(Clone)]
@@ -23,41 +22,35 @@ impl RedisCache {
         }
     }
 
-    /// One command on the warm connection, which stays warm if it was answered.
-    async fn one(&self, at: &CacheAddress, command: &Cmd, shown: &str) -> Result<Value, CacheError> {
-        let mut connection = self.connections.take(at).await?;
-        let answer = connection.ask(command, shown).await;
-        self.keep(connection, &answer);
-        answer
-    }
-
-    fn keep<T>(&self, connection: Connection, answer: &Result<T, CacheError>) {
+    /// Keeps the connection warm if the server answered on it.
+    fn finish<T>(&self, connection: Connection, answer: Result<T, CacheError>) -> Result<T, CacheError> {
         match answer {
             Ok(_) | Err(CacheError::Refused { .. } | CacheError::Loading { .. }) => self.connections.put(connection),
             Err(CacheError::Silent { .. } | CacheError::Gone { .. } | CacheError::Malformed { .. }) => {}
         }
-    }
-
-    /// A look changes nothing, so it is repeated once on a new connection when the warm one was cut meanwhile.
-    async fn look(&self, at: &CacheAddress) -> Result<CacheObservation, CacheError> {
-        let mut connection = self.connections.take(at).await?;
-        let seen = observe::observe(&mut connection).await;
-        self.keep(connection, &seen);
-        seen
+        answer
     }
 }
 
 impl Cache for RedisCache {
-    async fn observe(&self, at: &CacheAddress) -> Result<CacheObservation, CacheError> {
-        match self.look(at).await {
-            Err(CacheError::Silent { .. }) => {
-                let mut connection = self.connections.open(at).await?;
-                let seen = observe::observe(&mut connection).await;
-                self.keep(connection, &seen);
-                seen
-            }
-            seen => seen,
-        }
+    async fn observe(&self, at: &CacheAddress) -> Result<CacheReport, CacheError> {
+        let (connection, seen) = observe::connect(&self.connections, at).await?;
+        self.finish(connection, Ok(seen))
+    }
+
+    async fn has_keys_of(&self, master: &CacheAddress, replica: &CacheAddress) -> Result<bool, CacheError> {
+        let (mut master, mut replica) =
+            tokio::try_join!(self.connections.open(master), self.connections.open(replica))?;
+        sample::has_keys_of(&mut master, &mut replica).await
+    }
+
+    async fn is_online(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<bool, CacheError> {
+        let seen = self.observe(master).await?;
+        // Dragonfly's takeover runs over the replica's own connection, however the master lists that.
+        Ok(seen.engine == CacheEngine::Dragonfly
+            || takeover::listed(replica, &seen)
+                .await
+                .is_some_and(|listed| listed.online))
     }
 
     async fn take_over(&self, takeover: &CacheTakeover) -> Result<CacheTaken, TakeoverError> {
@@ -66,28 +59,55 @@ impl Cache for RedisCache {
 
     async fn follow(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<(), CacheError> {
         self.connections.allowed(master)?;
-        if let Some(command) = self.connections.replica_login(replica) {
-            self.one(replica, &command, "CONFIG SET masterauth").await?;
-        }
+        let mut connection = self.connections.take(replica).await?;
+        self.connections.set_replication_login(&mut connection).await?;
         let mut command = cmd("REPLICAOF");
         command.arg(&master.host).arg(master.port);
-        self.one(replica, &command, "REPLICAOF").await.map(drop)
+        let answer = connection.ask(&command, "REPLICAOF").await;
+        self.finish(connection, answer).map(drop)
+    }
+
+    async fn reconnect(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<(), CacheError> {
+        let (mut connection, seen) = observe::connect(&self.connections, master).await?;
+        if seen.engine == CacheEngine::Dragonfly {
+            self.connections.put(connection);
+            return self.follow(replica, master).await;
+        }
+        // Valkey and Redis ignore a REPLICAOF that names their current master. Neither end of a silent connection would learn that the
+        // other has closed it, so both do.
+        if let Some(listed) = takeover::listed(replica, &seen).await {
+            clients::kill_replica(&mut connection, &listed.host).await?;
+        }
+        self.connections.put(connection);
+        let (mut connection, _) = observe::connect(&self.connections, replica).await?;
+        let answer = clients::kill_type(&mut connection, "MASTER").await;
+        self.finish(connection, answer).map(drop)
     }
 
     async fn lead(&self, replica: &CacheAddress) -> Result<(), CacheError> {
+        let mut connection = self.connections.take(replica).await?;
         let mut command = cmd("REPLICAOF");
         command.arg("NO").arg("ONE");
-        self.one(replica, &command, "REPLICAOF NO ONE").await.map(drop)
+        let answer = connection.ask(&command, "REPLICAOF NO ONE").await;
+        self.finish(connection, answer).map(drop)
     }
 
     async fn cut_clients(&self, at: &CacheAddress) -> Result<u64, CacheError> {
-        let mut command = cmd("CLIENT");
-        command.arg("KILL").arg("TYPE").arg("NORMAL").arg("SKIPME").arg("yes");
-        let answer = self.one(at, &command, "CLIENT KILL TYPE NORMAL").await?;
-        redis::from_redis_value_ref(&answer).map_err(|error| CacheError::Malformed {
-            site: at.site.clone(),
-            command: "CLIENT KILL TYPE NORMAL".to_owned(),
-            detail: error.to_string(),
-        })
+        let (mut connection, seen) = observe::connect(&self.connections, at).await?;
+        let answer = match seen.engine {
+            CacheEngine::Dragonfly => clients::kill_each(&mut connection, |_| true).await,
+            CacheEngine::Valkey | CacheEngine::Redis => clients::kill_type(&mut connection, "NORMAL").await,
+        };
+        self.finish(connection, answer)
+    }
+
+    async fn cut_stalled_clients(&self, at: &CacheAddress) -> Result<u64, CacheError> {
+        let (mut connection, seen) = observe::connect(&self.connections, at).await?;
+        let answer = match seen.engine {
+            CacheEngine::Dragonfly => clients::kill_each(&mut connection, |client| client.is_stalled()).await,
+            // They buffer replies, so no client can block their failover.
+            CacheEngine::Valkey | CacheEngine::Redis => Ok(0),
+        };
+        self.finish(connection, answer)
     }
 }

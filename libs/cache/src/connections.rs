@@ -7,12 +7,15 @@ use std::time::Duration;
 use bloodraven_ports::{CacheAddress, CacheError, Leadership};
 use redis::aio::MultiplexedConnection;
 use redis::{
-    AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ErrorKind, IntoConnectionInfo, Pipeline, RedisConnectionInfo,
-    RedisError, ServerErrorKind, TlsCertificates, Value, cmd,
+    AsyncConnectionConfig, Client, ClientTlsConfig, Cmd, ConnectionAddr, ErrorKind, IntoConnectionInfo, Pipeline,
+    RedisConnectionInfo, RedisError, ServerErrorKind, TlsCertificates, Value,
 };
 use secrecy::ExposeSecret;
 
-use crate::options::{CacheOptions, CachePasswords, CacheTls};
+use crate::options::{CacheLogin, CacheOptions, CachePasswords, CacheTls};
+
+/// The user that `AUTH` logs in as when it is given only a password.
+const DEFAULT_USER: &str = "default";
 
 /// Opens connections and keeps one warm to each server.
 #[derive(Clone)]
@@ -43,12 +46,43 @@ impl Connections {
         &self.options
     }
 
-    /// What lets a server log in to the master that it is to follow; nothing when the group has no password.
-    pub(crate) fn replica_login(&self, replica: &CacheAddress) -> Option<Cmd> {
-        let password = self.passwords.get(&replica.group)?;
-        let mut command = cmd("CONFIG");
-        command.arg("SET").arg("masterauth").arg(password.expose_secret());
-        Some(command)
+    /// Gives a server the group's credentials for replication, unless it has an account of its own for that.
+    ///
+    /// An administrator who forbids `CONFIG` has configured the server, so a refusal is no error.
+    pub(crate) async fn set_replication_login(&self, connection: &mut Connection) -> Result<(), CacheError> {
+        let Some(login) = self.passwords.get(&connection.address.group) else {
+            return Ok(());
+        };
+        let mut read = Pipeline::new();
+        read.cmd("CONFIG")
+            .arg("GET")
+            .arg("masteruser")
+            .cmd("CONFIG")
+            .arg("GET")
+            .arg("masterauth");
+        let answers = connection.ask_each(&read, "CONFIG GET").await?;
+        let [Ok(user), Ok(password)] = answers.as_slice() else {
+            return Ok(());
+        };
+        let (user, password) = (setting(user), setting(password));
+        let is_same_user = user.as_deref().unwrap_or(DEFAULT_USER) == login.username.as_deref().unwrap_or(DEFAULT_USER);
+        if password.is_some() && (!is_same_user || password.as_deref() == Some(login.password.expose_secret())) {
+            return Ok(());
+        }
+        let mut write = Pipeline::new();
+        if !is_same_user {
+            write
+                .cmd("CONFIG")
+                .arg("SET")
+                .arg("masteruser")
+                .arg(login.username.as_deref().unwrap_or_default());
+        }
+        write
+            .cmd("CONFIG")
+            .arg("SET")
+            .arg("masterauth")
+            .arg(login.password.expose_secret());
+        connection.ask_each(&write, "CONFIG SET masterauth").await.map(drop)
     }
 
     /// Whether the spec may lead there: what listens there gets the group's password.
@@ -60,11 +94,16 @@ impl Connections {
         })
     }
 
+    /// The warm connection, if there is one.
+    pub(crate) fn warm(&self, address: &CacheAddress) -> Option<Connection> {
+        let inner = self.lock().remove(address)?;
+        Some(self.connection(address, inner))
+    }
+
     /// The warm connection, or a new one.
     pub(crate) async fn take(&self, address: &CacheAddress) -> Result<Connection, CacheError> {
-        let idle = self.lock().remove(address);
-        match idle {
-            Some(inner) => Ok(self.connection(address, inner)),
+        match self.warm(address) {
+            Some(connection) => Ok(connection),
             None => self.open(address).await,
         }
     }
@@ -107,8 +146,11 @@ impl Connections {
 
     fn client(&self, address: &CacheAddress) -> Result<Client, RedisError> {
         let mut login = RedisConnectionInfo::default().set_skip_set_lib_name();
-        if let Some(password) = self.passwords.get(&address.group) {
+        if let Some(CacheLogin { username, password }) = self.passwords.get(&address.group) {
             login = login.set_password(password.expose_secret());
+            if let Some(username) = username {
+                login = login.set_username(username);
+            }
         }
         let (host, port) = (address.host.clone(), address.port);
         match &self.options.tls {
@@ -116,7 +158,10 @@ impl Connections {
                 let to = ConnectionAddr::Tcp(host, port).into_connection_info()?;
                 Client::open(to.set_redis_settings(login))
             }
-            CacheTls::Verified { certificate_authority } => {
+            CacheTls::Verified {
+                certificate_authority,
+                identity,
+            } => {
                 let to = ConnectionAddr::TcpTls {
                     host,
                     port,
@@ -124,10 +169,14 @@ impl Connections {
                     tls_params: None,
                 };
                 let root_cert = certificate_authority.as_deref().map(std::fs::read).transpose()?;
-                let certificates = TlsCertificates {
-                    client_tls: None,
-                    root_cert,
+                let client_tls = match identity {
+                    Some(identity) => Some(ClientTlsConfig {
+                        client_cert: std::fs::read(&identity.certificate)?,
+                        client_key: std::fs::read(&identity.key)?,
+                    }),
+                    None => None,
                 };
+                let certificates = TlsCertificates { client_tls, root_cert };
                 Client::build_with_tls(to.into_connection_info()?.set_redis_settings(login), certificates)
             }
         }
@@ -163,13 +212,22 @@ impl Connection {
 
     /// Sends several commands at once; the answers in their order.
     pub(crate) async fn ask_all(&mut self, commands: &Pipeline, shown: &str) -> Result<Vec<Value>, CacheError> {
+        self.ask_each(commands, shown).await?.into_iter().collect()
+    }
+
+    /// The same for commands of which the server may refuse some.
+    pub(crate) async fn ask_each(
+        &mut self,
+        commands: &Pipeline,
+        shown: &str,
+    ) -> Result<Vec<Result<Value, CacheError>>, CacheError> {
         let count = commands.len();
         let within = self.timeout;
         self.leadership.or_never().await;
         self.inner.set_response_timeout(within);
         let answers = self.inner.send_packed_commands(commands, 0, count);
         match tokio::time::timeout(within, answers).await {
-            Ok(Ok(values)) => values.into_iter().map(|value| self.sound(value, shown)).collect(),
+            Ok(Ok(values)) => Ok(values.into_iter().map(|value| self.sound(value, shown)).collect()),
             Ok(Err(error)) => Err(failed(&self.address, shown, &error)),
             Err(_elapsed) => Err(self.late(shown, within)),
         }
@@ -189,6 +247,12 @@ impl Connection {
             detail: format!("no answer to {shown} within {within:?}"),
         }
     }
+}
+
+/// The value in an answer to `CONFIG GET`, unless it is empty.
+fn setting(answer: &Value) -> Option<String> {
+    let pair: Vec<String> = redis::from_redis_value_ref(answer).ok()?;
+    pair.into_iter().nth(1).filter(|value| !value.is_empty())
 }
 
 /// The client's error as the port's.

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use bloodraven_types::cache::{AttachedCache, CacheEngine, CacheLink, CacheRole};
 
+/// Valkey's `lag` is the seconds since a replica's last acknowledgement, and a healthy replica sends one each second.
+const SILENT_AFTER_SECONDS: u64 = 2;
+
 /// One or more sections of `INFO`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Info(BTreeMap<String, String>);
@@ -71,29 +74,39 @@ impl Info {
                         (key == name).then_some(value)
                     })
                 };
+                // Dragonfly lists no offset, and its `lag` counts records.
+                let lag = field("offset")
+                    .and(field("lag"))
+                    .and_then(|lag| lag.parse::<u64>().ok());
                 Some(AttachedCache {
                     host: field("ip")?.to_owned(),
                     port: field("port")?.parse().ok()?,
-                    online: matches!(field("state")?, "online" | "stable_sync"),
+                    online: matches!(field("state")?, "online" | "stable_sync")
+                        && lag.is_none_or(|lag| lag <= SILENT_AFTER_SECONDS),
                 })
             })
             .collect()
     }
 }
 
-/// The keys of all databases, from the section `keyspace`: `db0:keys=2,expires=0,avg_ttl=0`, a line for each database that has any. A text
-/// without that section says nothing; `DBSIZE` would say how many the first database has.
-pub(crate) fn keys(text: &str) -> Option<u64> {
+/// The number of keys in each database, from the section `keyspace`: `db0:keys=2,expires=0,avg_ttl=0`. A text without that section says
+/// nothing.
+pub(crate) fn databases(text: &str) -> Option<Vec<(u32, u64)>> {
     let mut lines = text.lines().map(str::trim);
     lines.find(|line| line.eq_ignore_ascii_case("# keyspace"))?;
     lines
-        .filter(|line| line.starts_with("db"))
+        .filter_map(|line| line.strip_prefix("db"))
         .map(|line| {
-            let (_, fields) = line.split_once(':')?;
+            let (database, fields) = line.split_once(':')?;
             let keys = fields.split(',').find_map(|field| field.strip_prefix("keys="));
-            keys?.parse::<u64>().ok()
+            Some((database.parse().ok()?, keys?.parse().ok()?))
         })
-        .sum()
+        .collect()
+}
+
+/// The keys of all databases. `DBSIZE` would count only those of the first.
+pub(crate) fn keys(text: &str) -> Option<u64> {
+    Some(databases(text)?.iter().map(|(_, keys)| keys).sum())
 }
 
 #[cfg(test)]
@@ -144,7 +157,8 @@ mod tests {
     fn roles_are_read_in_every_spelling() {
         let master = Info::parse(
             "role:master\nconnected_slaves:2\nslave0:ip=10.0.0.2,port=6379,state=online,offset=1,lag=0,type=replica\n\
-             slave1:ip=10.0.0.3,port=6380,state=full_sync,lag=2\nslaves_waiting_psync:3\n",
+             slave1:ip=10.0.0.3,port=6380,state=full_sync,lag=2\nslave2:ip=10.0.0.4,port=1,state=online,offset=1,lag=9\n\
+             slave3:ip=10.0.0.5,port=1,state=online,lag=900\nslaves_waiting_psync:3\n",
         );
         let Some(CacheRole::Master { replicas }) = master.role() else {
             panic!("{:?}", master.role())
@@ -153,7 +167,15 @@ mod tests {
             .iter()
             .map(|one| (one.host.as_str(), one.port, one.online))
             .collect();
-        assert_eq!(seen, [("10.0.0.2", 6379, true), ("10.0.0.3", 6380, false)]);
+        assert_eq!(
+            seen,
+            [
+                ("10.0.0.2", 6379, true),
+                ("10.0.0.3", 6380, false),
+                ("10.0.0.4", 1, false),
+                ("10.0.0.5", 1, true)
+            ]
+        );
         for word in ["slave", "replica"] {
             let text = format!("role:{word}\nmaster_host:a\nmaster_port:1\nmaster_link_status:down\n");
             let Some(CacheRole::Replica(link)) = Info::parse(&text).role() else {

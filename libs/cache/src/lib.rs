@@ -10,11 +10,13 @@
 //! which an answer did not come is thrown away: the answer could be taken for that of the next command.
 
 mod cache;
+mod clients;
 mod connections;
 mod info;
 mod observe;
 mod options;
+mod sample;
 mod takeover;
 
 pub use cache::RedisCache;
-pub use options::{CacheOptions, CachePasswords, CacheTls};
+pub use options::{CacheLogin, CacheOptions, CachePasswords, CacheTls, ClientIdentity};

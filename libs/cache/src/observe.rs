@@ -1,25 +1,45 @@
 //! One look at a server: what it is, what it does, how far its history goes.
 
-use bloodraven_ports::CacheError;
-use bloodraven_types::cache::{CacheEngine, CacheObservation, CacheRole};
+use std::time::Duration;
+
+use bloodraven_ports::{CacheAddress, CacheError};
+use bloodraven_types::cache::{CacheEngine, CacheObservation, CacheReport, CacheRole};
 use redis::{Cmd, Pipeline, Value, cmd};
 
-use crate::connections::Connection;
+use crate::connections::{Connection, Connections};
 use crate::info::{Info, keys};
 
-/// Dragonfly's flag that keeps a replica's data when its master comes back as another server (report B66).
-const BREAK_ON_RESTART: &str = "break_replication_on_master_restart";
+/// The channel to which Sentinel subscribes on every server that it monitors.
+const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
 
-pub(crate) async fn observe(connection: &mut Connection) -> Result<CacheObservation, CacheError> {
+/// A connection that has just answered, and what the server said on it. Reading changes nothing, so it is repeated once on a new
+/// connection: the warm one may have been closed meanwhile.
+pub(crate) async fn connect(
+    connections: &Connections,
+    at: &CacheAddress,
+) -> Result<(Connection, CacheReport), CacheError> {
+    if let Some(mut connection) = connections.warm(at) {
+        match observe(&mut connection).await {
+            Err(CacheError::Silent { .. }) => {}
+            seen => return seen.map(|seen| (connection, seen)),
+        }
+    }
+    let mut connection = connections.open(at).await?;
+    let seen = observe(&mut connection).await?;
+    Ok((connection, seen))
+}
+
+pub(crate) async fn observe(connection: &mut Connection) -> Result<CacheReport, CacheError> {
     let mut look = Pipeline::new();
     look.add_command(section("server"))
         .add_command(section("replication"))
         .add_command(section("keyspace"));
-    let answers = connection.ask_all(&look, "INFO").await?;
-    let [server, replication, keyspace] = answers.as_slice() else {
-        return Err(malformed(connection, "INFO", "not three answers".to_owned()));
+    look.cmd("PUBSUB").arg("NUMSUB").arg(SENTINEL_CHANNEL);
+    let answers = connection.ask_each(&look, "INFO").await?;
+    let Ok([server, replication, keyspace, sentinels]) = <[_; 4]>::try_from(answers) else {
+        return Err(malformed(connection, "INFO", "not four answers".to_owned()));
     };
-    let (server, replication) = (info(connection, server)?, info(connection, replication)?);
+    let (server, replication) = (info(connection, &server?)?, info(connection, &replication?)?);
     let (engine, version) = server
         .engine()
         .ok_or_else(|| malformed(connection, "INFO server", "no version of any program".to_owned()))?;
@@ -32,29 +52,18 @@ pub(crate) async fn observe(connection: &mut Connection) -> Result<CacheObservat
         offset: offset(&replication, &role),
         replication_id: replication.get("master_replid").map(str::to_owned),
         role,
-        keys: text(keyspace).as_deref().and_then(keys),
+        keys: text(&keyspace?).as_deref().and_then(keys),
         survives_master_restart: false,
     };
-    if engine == CacheEngine::Dragonfly {
-        dragonfly(connection, &mut seen).await?;
-    }
-    Ok(seen)
-}
-
-/// What Dragonfly does not tell in `INFO`: a master's offset, and whether a replica keeps its data.
-async fn dragonfly(connection: &mut Connection, seen: &mut CacheObservation) -> Result<(), CacheError> {
-    if seen.is_master() {
+    if engine == CacheEngine::Dragonfly && seen.is_master() {
         seen.offset = master_offset(connection).await?;
-        return Ok(());
     }
-    let mut command = cmd("CONFIG");
-    command.arg("GET").arg(BREAK_ON_RESTART);
-    seen.survives_master_restart = match connection.ask(&command, "CONFIG GET").await {
-        Ok(Value::Array(pair)) => pair.get(1).and_then(text).is_some_and(|value| value == "true"),
-        Ok(_) | Err(CacheError::Refused { .. }) => false,
-        Err(error) => return Err(error),
-    };
-    Ok(())
+    let mut report = CacheReport::from(seen);
+    report.uptime = server.number("uptime_in_seconds").map(Duration::from_secs);
+    // An ACL may forbid this command, which leaves Sentinel unnoticed and nothing else.
+    let sentinels = sentinels.ok().and_then(|answer| number(answer.as_sequence()?.get(1)?));
+    report.manager = sentinels.is_some_and(|count| count > 0).then(|| "Sentinel".to_owned());
+    Ok(report)
 }
 
 /// `DFLY REPLICAOFFSET`: one number for each shard, whose sum compares with a replica's `slave_repl_offset`.
@@ -94,7 +103,7 @@ pub(crate) fn text(value: &Value) -> Option<String> {
     redis::from_redis_value_ref(value).ok()
 }
 
-fn number(value: &Value) -> Option<u64> {
+pub(crate) fn number(value: &Value) -> Option<u64> {
     redis::from_redis_value_ref(value).ok()
 }
 

@@ -36,12 +36,32 @@ pub enum CacheTls {
     Verified {
         /// The file with the certificates to trust.
         certificate_authority: Option<PathBuf>,
+        /// What this client presents to servers that require a certificate.
+        identity: Option<ClientIdentity>,
     },
+}
+
+/// A client certificate and its key, as PEM files. They are read for each connection, so a renewal needs no restart.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientIdentity {
+    /// The certificate chain.
+    pub certificate: PathBuf,
+    /// The private key.
+    pub key: PathBuf,
+}
+
+/// The credentials of a group's caches.
+#[derive(Clone, Debug)]
+pub struct CacheLogin {
+    /// The ACL user; the server's `default` user when absent.
+    pub username: Option<String>,
+    /// Its password.
+    pub password: SecretString,
 }
 
 /// The passwords of the groups' caches. Clones share them, so that a changed Secret is used by the next connection.
 #[derive(Clone, Debug, Default)]
-pub struct CachePasswords(Arc<RwLock<BTreeMap<GroupKey, SecretString>>>);
+pub struct CachePasswords(Arc<RwLock<BTreeMap<GroupKey, CacheLogin>>>);
 
 impl Default for CacheOptions {
     fn default() -> Self {
@@ -57,19 +77,21 @@ impl Default for CacheOptions {
 }
 
 impl CachePasswords {
-    /// Sets or removes a group's password. Returns whether it differs from the one before.
-    pub fn set(&self, group: &GroupKey, password: Option<SecretString>) -> bool {
-        let mut passwords = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        let old = passwords.get(group).map(|old| old.expose_secret().to_owned());
-        let changed = old.as_deref() != password.as_ref().map(ExposeSecret::expose_secret);
-        match password {
-            Some(password) => passwords.insert(group.clone(), password),
-            None => passwords.remove(group),
+    /// Sets or removes a group's credentials. Returns whether they differ from the previous ones.
+    pub fn set(&self, group: &GroupKey, login: Option<CacheLogin>) -> bool {
+        fn exposed(login: &CacheLogin) -> (Option<&str>, &str) {
+            (login.username.as_deref(), login.password.expose_secret())
+        }
+        let mut logins = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let changed = logins.get(group).map(exposed) != login.as_ref().map(exposed);
+        match login {
+            Some(login) => logins.insert(group.clone(), login),
+            None => logins.remove(group),
         };
         changed
     }
 
-    pub(crate) fn get(&self, group: &GroupKey) -> Option<SecretString> {
+    pub(crate) fn get(&self, group: &GroupKey) -> Option<CacheLogin> {
         self.0
             .read()
             .unwrap_or_else(PoisonError::into_inner)

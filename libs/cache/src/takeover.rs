@@ -7,23 +7,28 @@ use std::time::Duration;
 use bloodraven_ports::{CacheAddress, CacheError, CacheTaken, CacheTakeover, TakeoverError};
 use bloodraven_types::cache::{AttachedCache, CacheEngine, CacheObservation, CacheRole};
 use redis::cmd;
-use tokio::time::Instant;
 
 use crate::connections::{Connection, Connections};
-use crate::observe::{info, observe, section, text};
+use crate::observe::{connect, info, observe, section, text};
 
-/// How long an aborted handover may take to be seen as over.
-const ABORT_SETTLES: Duration = Duration::from_secs(2);
+/// How long the caller waits for the answer to `FAILOVER ABORT`. MySQL may be fenced meanwhile.
+const ABORT_REPLY: Duration = Duration::from_millis(200);
 
 /// Looks at both servers, asks the right one, and waits.
 pub(crate) async fn take_over(
     connections: &Connections,
     takeover: &CacheTakeover,
 ) -> Result<CacheTaken, TakeoverError> {
-    let sides = tokio::try_join!(
-        own_connection(connections, &takeover.source),
-        own_connection(connections, &takeover.target)
-    );
+    // These connections never become warm again: a late answer must not be taken for that of another command.
+    let sides = async {
+        tokio::try_join!(
+            connect(connections, &takeover.source),
+            connect(connections, &takeover.target)
+        )
+    };
+    let timeout = Duration::from_secs(takeover.timeout_seconds);
+    let sides = tokio::time::timeout(timeout, sides).await;
+    let sides = sides.map_err(|_elapsed| refused(format!("the caches did not answer within {timeout:?}")))?;
     let ((source, master), (mut target, replica)) = sides.map_err(not_sent)?;
     check(takeover, &master, &replica)?;
     match replica.engine {
@@ -39,22 +44,6 @@ pub(crate) async fn take_over(
             handover.carry_out(master.engine).await
         }
     }
-}
-
-/// A connection that no other command uses, and what the server said on it. It never becomes a warm one again: an answer that comes
-/// late must not be taken for that of another command.
-async fn own_connection(
-    connections: &Connections,
-    at: &CacheAddress,
-) -> Result<(Connection, CacheObservation), CacheError> {
-    let mut connection = connections.take(at).await?;
-    match observe(&mut connection).await {
-        // The warm one was cut meanwhile.
-        Err(CacheError::Silent { .. }) => connection = connections.open(at).await?,
-        seen => return seen.map(|seen| (connection, seen)),
-    }
-    let seen = observe(&mut connection).await?;
-    Ok((connection, seen))
 }
 
 /// What must be so before anything is asked for.
@@ -104,6 +93,7 @@ async fn dragonfly(
         method: CacheEngine::Dragonfly.takeover_method(),
         // A new master has no offset of its own before its first replica.
         target_offset: after.offset.max(before.offset),
+        replication_id: after.observation.replication_id,
     })
 }
 
@@ -119,15 +109,19 @@ struct Handover<'a> {
 
 /// How it stands.
 enum Standing {
-    Done(Option<u64>),
+    Done(Box<CacheObservation>),
     RolledBack,
-    Stuck(String),
+    Stuck(&'static str),
 }
 
 impl Handover<'_> {
     /// `FAILOVER TO` to the primary: the answer says that it has begun, the roles of both servers say that it is done.
     async fn carry_out(mut self, engine: CacheEngine) -> Result<CacheTaken, TakeoverError> {
-        self.let_source_log_in().await?;
+        // A primary that was never a replica may not know the password: it would take its role back after a second and report no error.
+        self.connections
+            .set_replication_login(&mut self.source)
+            .await
+            .map_err(not_sent)?;
         let milliseconds = self.takeover.timeout_seconds.saturating_mul(1000);
         let mut command = cmd("FAILOVER");
         command
@@ -138,18 +132,19 @@ impl Handover<'_> {
             .arg(milliseconds);
         let limit = Duration::from_secs(self.takeover.timeout_seconds) + self.takeover.reply_grace;
         let (connections, replica) = (self.connections, &self.takeover.target);
-        let handing_over = async {
+        let handing_over = tokio::time::timeout(limit, async {
             self.source.ask(&command, "FAILOVER").await.map_err(unconfirmed)?;
-            Ok(self.settled_within(limit).await)
-        };
+            Ok(self.settled().await)
+        });
         let standing = tokio::select! {
-            standing = handing_over => standing?,
+            standing = handing_over => standing.unwrap_or(Ok(Standing::Stuck("it was not over in time")))?,
             never = ask_for_acknowledgements(connections, replica) => match never {},
         };
         match standing {
-            Standing::Done(target_offset) => Ok(CacheTaken {
+            Standing::Done(master) => Ok(CacheTaken {
                 method: engine.takeover_method(),
-                target_offset,
+                target_offset: master.offset,
+                replication_id: master.replication_id,
             }),
             Standing::RolledBack => Err(TakeoverError::Unconfirmed {
                 reason: format!("\"{}\" gave the handover up and leads again", self.takeover.source.site),
@@ -158,31 +153,14 @@ impl Handover<'_> {
         }
     }
 
-    /// A primary that was never a replica may not know the password: it would take its role back after a second and report no error.
-    async fn let_source_log_in(&mut self) -> Result<(), TakeoverError> {
-        let Some(command) = self.connections.replica_login(&self.takeover.source) else {
-            return Ok(());
-        };
-        match self.source.ask(&command, "CONFIG SET masterauth").await {
-            // An administrator who forbids this command has set the password on the server.
-            Ok(_) | Err(CacheError::Refused { .. }) => Ok(()),
-            Err(error) => Err(not_sent(error)),
-        }
-    }
-
-    async fn settled_within(&mut self, limit: Duration) -> Standing {
-        let deadline = Instant::now() + limit;
-        let interval = self.connections.options().poll_interval;
-        let mut last = "nothing was seen".to_owned();
-        while Instant::now() < deadline {
-            match self.look().await {
-                Ok(Some(standing)) => return standing,
-                Ok(None) => {}
-                Err(error) => last = error.to_string(),
+    /// Polls until the handover is decided. An error decides nothing: a server that changes its role may refuse a command.
+    async fn settled(&mut self) -> Standing {
+        loop {
+            if let Ok(Some(standing)) = self.look().await {
+                return standing;
             }
-            tokio::time::sleep(interval).await;
+            tokio::time::sleep(self.connections.options().poll_interval).await;
         }
-        Standing::Stuck(format!("it was not over in time: {last}"))
     }
 
     /// The roles decide, not the order of the states: a fast switch is over before any of them is seen.
@@ -194,32 +172,32 @@ impl Handover<'_> {
         match old.role() {
             Some(CacheRole::Replica(link)) if settled && link.port == self.takeover.target.port => {
                 let after = observe(&mut self.target).await?;
-                Ok(after.is_master().then_some(Standing::Done(after.offset)))
+                Ok(after.is_master().then(|| Standing::Done(Box::new(after.observation))))
             }
             Some(CacheRole::Master { .. }) if settled => Ok(Some(Standing::RolledBack)),
             // A primary that hands over lets no replica connect, and would hold all writes for the rest of its time.
             Some(CacheRole::Master { replicas }) if !replicas.iter().any(is_target) => {
-                Ok(Some(Standing::Stuck("the target lost its connection".to_owned())))
+                Ok(Some(Standing::Stuck("the target lost its connection")))
             }
             Some(CacheRole::Replica(_) | CacheRole::Master { .. }) | None => Ok(None),
         }
     }
 
-    /// The primary is told to give up, so that it takes writes again, and looked at once more.
-    async fn abort(&mut self, why: String) -> TakeoverError {
-        let mut command = cmd("FAILOVER");
-        command.arg("ABORT");
-        let said = match self.source.ask(&command, "FAILOVER ABORT").await {
-            Ok(answer) => text(&answer).unwrap_or_default(),
-            Err(error) => error.to_string(),
-        };
-        let state = match self.settled_within(ABORT_SETTLES).await {
-            Standing::Done(_) => "the target leads all the same",
-            Standing::RolledBack => "the source leads again",
-            Standing::Stuck(_) => "what became of it was not seen",
+    /// Tells the primary to give up, so that it accepts writes again. The command outlives this call, for a primary that is slow.
+    async fn abort(&self, why: &str) -> TakeoverError {
+        let (connections, source) = (self.connections.clone(), self.takeover.source.clone());
+        let aborting = tokio::spawn(async move {
+            let mut command = cmd("FAILOVER");
+            command.arg("ABORT");
+            connections.open(&source).await?.ask(&command, "FAILOVER ABORT").await
+        });
+        let said = match tokio::time::timeout(ABORT_REPLY, aborting).await {
+            Ok(Ok(Ok(answer))) => text(&answer).unwrap_or_default(),
+            Ok(Ok(Err(error))) => error.to_string(),
+            Ok(Err(_)) | Err(_) => "no answer yet".to_owned(),
         };
         TakeoverError::Unconfirmed {
-            reason: format!("the handover was given up ({why}); ABORT: {said}; {state}"),
+            reason: format!("the handover was given up ({why}); ABORT: {said}"),
         }
     }
 }
@@ -240,8 +218,17 @@ async fn ask_for_acknowledgements(connections: &Connections, replica: &CacheAddr
 
 /// The primary takes a target only by the very text under which it lists it.
 async fn known_as(target: &CacheAddress, master: &CacheObservation) -> Result<AttachedCache, TakeoverError> {
+    match listed(target, master).await {
+        Some(replica) if replica.online => Ok(replica),
+        Some(_) => Err(refused(format!("\"{}\" is not online for its master", target.site))),
+        None => Err(refused(format!("the master lists no replica at {target}"))),
+    }
+}
+
+/// The master's entry for a replica. Of two entries `FAILOVER` uses the first, even if that is a connection that the replica has left.
+pub(crate) async fn listed(target: &CacheAddress, master: &CacheObservation) -> Option<AttachedCache> {
     let CacheRole::Master { replicas } = &master.role else {
-        return Err(refused("the source is no master".to_owned()));
+        return None;
     };
     let mut addresses: Vec<IpAddr> = Vec::new();
     if let Ok(found) = tokio::net::lookup_host((target.host.as_str(), target.port)).await {
@@ -255,11 +242,7 @@ async fn known_as(target: &CacheAddress, master: &CacheObservation) -> Result<At
         [only] => Some(only),
         _ => None,
     });
-    match found {
-        Some(replica) if replica.online => Ok((*replica).clone()),
-        Some(_) => Err(refused(format!("\"{}\" is not online for its master yet", target.site))),
-        None => Err(refused(format!("the master lists no replica at {target}"))),
-    }
+    found.copied().cloned()
 }
 
 fn refused(reason: String) -> TakeoverError {

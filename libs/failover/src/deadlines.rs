@@ -21,6 +21,12 @@ pub const ROLLBACK: Duration = Duration::from_secs(30);
 pub const CACHE_GATES: Duration = Duration::from_secs(40);
 /// How long the reply of a cache takeover may take beyond its own timeout (PF-DFY-03).
 pub const CACHE_REPLY: Duration = Duration::from_secs(12);
+/// The same while MySQL is fenced: every moment of waiting is a moment without writes (PF-DFY-03).
+pub const CACHE_REPLY_FENCED: Duration = Duration::from_millis(500);
+/// The timeout of a takeover by a replica that has kept up. It is the shortest that Dragonfly accepts.
+pub const CACHE_TAKEOVER: Duration = Duration::from_secs(1);
+/// How long a cache may make no progress while MySQL is fenced (PF-DFY-01).
+pub const CACHE_STALL: Duration = Duration::from_secs(1);
 /// A new request waits, unvalidated, for a failover recorded this recently elsewhere (PF-ADM-10).
 pub const UNSETTLED_AFTER_FAILOVER: Duration = Duration::from_secs(120);
 /// How far two machines' clocks may be apart: a look by another one's clock counts as later only beyond this.

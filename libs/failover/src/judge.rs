@@ -63,6 +63,7 @@ fn try_grant(group: &Group, target: &SiteName, answers: &Answers) -> Result<Gran
         warnings: Vec::new(),
         remarks: Vec::new(),
         time: None,
+        cache_skip_reason: None,
     })
 }
 

@@ -90,6 +90,10 @@ pub struct Step {
 
 /// What `step` says to an input.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a verdict is consumed at once and never stored"
+)]
 pub enum Verdict {
     /// Write, then tell the effects.
     Write(Step),

@@ -1,4 +1,4 @@
-//! What the status says in summary of what was observed: the conditions `Ready` and `Degraded`, and that a fence of others is history.
+//! What the status says in summary of what was observed: the conditions `Ready`, `Degraded` and `CacheReady`, and that a fence of others is history.
 //!
 //! ```text
 //! status.sites, status.activeSite, the spec's problems, who holds the claim ─► Ready, Degraded ─► kubectl wait --for=condition=Ready
@@ -7,8 +7,10 @@
 //! The messages hold only what administrators and decisions need, never a lag or a time, so that the status of a group at rest is not
 //! written.
 
+use bloodraven_types::cache::CachePhase;
 use bloodraven_types::group::{
-    ClaimKind, Condition, DEGRADED_CONDITION, GroupStatus, READY_CONDITION, SiteSpec, SiteStatus, UnattributedFence,
+    CACHE_READY_CONDITION, ClaimKind, Condition, DEGRADED_CONDITION, GroupStatus, READY_CONDITION, SiteSpec,
+    SiteStatus, UnattributedFence,
 };
 use bloodraven_types::words::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp};
@@ -17,7 +19,7 @@ use crate::claim::{self, Claim};
 use crate::deadlines::CLOCKS_APART;
 use crate::fitness::{self, code};
 use crate::step::{Step, Verdict, Write};
-use crate::{healing, roles};
+use crate::{cache_topology, healing, roles};
 
 /// Shorter waits of an emergency failover are part of its normal course.
 const STUCK_AFTER: std::time::Duration = std::time::Duration::from_secs(3);
@@ -59,7 +61,32 @@ pub fn conditions(group: &Group, now: Timestamp) -> Vec<Condition> {
     if roles::published_primary(group).is_some() || !matches!(claim::holder(group), Claim::Planned { .. }) {
         put(&mut conditions, group, DEGRADED_CONDITION, degraded(group), now);
     }
+    match cache_ready(group) {
+        Some(finding) => put(&mut conditions, group, CACHE_READY_CONDITION, finding, now),
+        None if group.spec.dragonfly.as_ref().is_some_and(|cache| cache.enabled) => {}
+        None => conditions.retain(|condition| condition.kind != CACHE_READY_CONDITION),
+    }
     conditions
+}
+
+/// The state of the caches; none without a cache, and while it is being determined.
+fn cache_ready(group: &Group) -> Option<Finding> {
+    group.spec.dragonfly.as_ref().filter(|cache| cache.enabled)?;
+    let status = group.status.dragonfly.as_deref()?;
+
+    let (holds, reason) = match status.phase {
+        CachePhase::Disabled | CachePhase::Reconciling => return None,
+        CachePhase::Ready => (true, "Replicating"),
+        CachePhase::Promoting => (false, "Promoting"),
+        CachePhase::ConfiguringReplication => (false, "AttachingReplicas"),
+        CachePhase::Degraded if cache_topology::has_master(status) => (false, "Degraded"),
+        CachePhase::Degraded => (false, "NoMaster"),
+    };
+    let message = match &status.active_site {
+        Some(master) if status.message.is_empty() => format!("the cache of \"{master}\" is the master"),
+        Some(_) | None => status.message.clone(),
+    };
+    Some(Finding { holds, reason, message })
 }
 
 /// Whether a run owns the sites that writes the summary itself, or a repair that takes moments. During a hold, or while another program

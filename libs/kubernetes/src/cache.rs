@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_ports::{CacheLabels, CachePublication, PublicationError};
+use bloodraven_ports::{CacheLabels, CachePod, CachePublication, PublicationError};
 use bloodraven_types::{Group, SiteName, SiteSpec};
-use kube::Client;
+use kube::{Client, ResourceExt as _};
 use secrecy::SecretString;
 
-use crate::pods::{KnownPods, Labels, Pods};
+use crate::pods::{KnownPods, Labels, Pod, Pods, value};
 use crate::publication::error;
 use crate::secrets::read_secret;
 
@@ -16,6 +16,8 @@ const ROLE: &str = "shipstream.io/dragonfly-role";
 /// The label that the group's cache Service selects by, beside the role.
 const TRAFFIC: &str = "shipstream.io/dragonfly-traffic";
 const ENABLED: &str = "enabled";
+/// The label and value by which the Dragonfly operator marks its pods.
+const OPERATOR: (&str, &str) = ("app.kubernetes.io/managed-by", "dragonfly-operator");
 
 /// Labels the caches' pods and reads their password. Clones share connections.
 #[derive(Clone)]
@@ -40,6 +42,16 @@ impl KubernetesCaches {
         Self {
             client,
             pods: KnownPods::default(),
+        }
+    }
+
+    fn pods<'a>(&'a self, group: &'a Group) -> Pods<'a> {
+        Pods {
+            client: &self.client,
+            known: &self.pods,
+            group,
+            program: "dragonfly",
+            own_selector,
         }
     }
 
@@ -75,20 +87,23 @@ impl CachePublication for KubernetesCaches {
         group: &Group,
         labels: &BTreeMap<SiteName, CacheLabels>,
     ) -> Result<u32, PublicationError> {
-        let pods = Pods {
-            client: &self.client,
-            known: &self.pods,
-            group,
-            program: "dragonfly",
-            own_selector,
-        };
         let labels = labels.iter().map(|(site, labels)| (site.clone(), written(*labels)));
-        let (changed, problems) = pods.label(&labels.collect(), |_, _| true).await;
+        let (changed, problems) = self.pods(group).label(&labels.collect(), |_, _| true).await;
         if problems.is_empty() {
             Ok(changed)
         } else {
             Err(error(group, "the cache's labels", problems.join("; ")))
         }
+    }
+
+    async fn cache_pods(&self, group: &Group, site: &SiteName) -> Result<Vec<CachePod>, PublicationError> {
+        let pods = self.pods(group).of_site(site).await;
+        let pods = pods.map_err(|problem| error(group, "the cache's pods", problem))?;
+        let described = |pod: &Pod| CachePod {
+            uid: pod.uid().unwrap_or_default(),
+            manager: (value(pod, OPERATOR.0) == Some(OPERATOR.1)).then(|| "the Dragonfly operator".to_owned()),
+        };
+        Ok(pods.iter().map(described).collect())
     }
 }
 

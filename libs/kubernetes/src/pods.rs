@@ -103,6 +103,17 @@ impl Pods<'_> {
         (changed, problems)
     }
 
+    /// The pods of one site, read now.
+    pub(crate) async fn of_site(&self, site: &SiteName) -> Result<Vec<Pod>, String> {
+        let api: Api<Pod> = Api::namespaced(self.client.clone(), &self.group.key.namespace);
+        let wanted = BTreeMap::from([(site.clone(), Labels::new())]);
+        let (pods, problems) = self.find(&api, &wanted).await;
+        if !problems.is_empty() {
+            return Err(problems.join("; "));
+        }
+        Ok(pods.into_iter().map(|(_, pod, _)| pod).collect())
+    }
+
     /// The pods of the named sites, each with its labels-to-be, and what could not be found out. One request does for all sites that
     /// have no selector of their own.
     async fn find<'w>(

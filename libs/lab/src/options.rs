@@ -43,6 +43,12 @@ impl CacheProgram {
             .filter(|path| !path.is_empty())
             .map(|path| Self::Dragonfly(path.into()))
     }
+
+    /// That server, or else the stand-in.
+    #[must_use]
+    pub fn any_dragonfly() -> Self {
+        Self::real_dragonfly().unwrap_or(Self::StandIn)
+    }
 }
 
 /// One site of a lab.

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 
+use bloodraven_types::cache::{CacheInquiry, CacheObstacle};
 use bloodraven_types::run::RunRef;
 use bloodraven_types::{Command, Fact, Group};
 
@@ -34,6 +35,10 @@ pub trait Bus: Clone + Send + Sync + 'static {
 
     /// Asks whether an actor answers right now. It takes half a second at most.
     fn sign_of_life(&self, of: Actor<'_>) -> impl Future<Output = PresenceReply> + Send;
+
+    /// Asks the dragonfly promoter what keeps the cache from moving. Nothing if it can move, and if there is no answer: the run's own
+    /// steps find every obstacle too, only later.
+    fn check_cache(&self, inquiry: &CacheInquiry) -> impl Future<Output = Option<CacheObstacle>> + Send;
 
     /// Announces the record that was just committed.
     fn announce(&self, group: &Group) -> impl Future<Output = Result<(), BusError>> + Send;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
-use bloodraven_types::cache::CacheObservation;
+use bloodraven_types::cache::CacheReport;
 use bloodraven_types::record::TakeoverMethod;
 use bloodraven_types::{Group, GroupKey, SiteName};
 
@@ -35,12 +35,14 @@ pub struct CacheTakeover {
 }
 
 /// A takeover was acknowledged to this process and seen on the target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CacheTaken {
     /// The command that the engine knows.
     pub method: TakeoverMethod,
     /// The target's offset once it led.
     pub target_offset: Option<u64>,
+    /// The target's replication ID as the master.
+    pub replication_id: Option<String>,
 }
 
 /// What went wrong with a cache server.
@@ -112,7 +114,21 @@ pub enum TakeoverError {
 /// No call is ever repeated by the adapter: what may have had an effect is for the caller to look at.
 pub trait Cache: Clone + Send + Sync + 'static {
     /// Everything a decision needs of a server, read now.
-    fn observe(&self, at: &CacheAddress) -> impl Future<Output = Result<CacheObservation, CacheError>> + Send;
+    fn observe(&self, at: &CacheAddress) -> impl Future<Output = Result<CacheReport, CacheError>> + Send;
+
+    /// Whether `master` has every key of a sample of `replica`'s keys. Keys that are about to expire do not count.
+    fn has_keys_of(
+        &self,
+        master: &CacheAddress,
+        replica: &CacheAddress,
+    ) -> impl Future<Output = Result<bool, CacheError>> + Send;
+
+    /// Whether the master would hand over to the replica: it lists the replica as online, and receives its acknowledgements.
+    fn is_online(
+        &self,
+        replica: &CacheAddress,
+        master: &CacheAddress,
+    ) -> impl Future<Output = Result<bool, CacheError>> + Send;
 
     /// Asks once for the takeover, waits for the answer and reads the target's role back. A target that leads already is
     /// not asked: its `+OK` would prove nothing.
@@ -125,12 +141,22 @@ pub trait Cache: Clone + Send + Sync + 'static {
         master: &CacheAddress,
     ) -> impl Future<Output = Result<(), CacheError>> + Send;
 
+    /// Makes a replica drop its connection to its master and open a new one.
+    fn reconnect(
+        &self,
+        replica: &CacheAddress,
+        master: &CacheAddress,
+    ) -> impl Future<Output = Result<(), CacheError>> + Send;
+
     /// Makes a replica a master with what it has, whatever becomes of its old master: there may be two masters, so that one
     /// must be fenced or gone.
     fn lead(&self, replica: &CacheAddress) -> impl Future<Output = Result<(), CacheError>> + Send;
 
     /// Ends the sessions of ordinary clients, so that they connect anew where the role is (report B67). Returns how many.
     fn cut_clients(&self, at: &CacheAddress) -> impl Future<Output = Result<u64, CacheError>> + Send;
+
+    /// Disconnects the clients that would block a takeover because they do not read their replies. Returns how many.
+    fn cut_stalled_clients(&self, at: &CacheAddress) -> impl Future<Output = Result<u64, CacheError>> + Send;
 }
 
 impl CacheAddress {

@@ -150,6 +150,15 @@ pub struct CacheLabels {
     pub traffic: bool,
 }
 
+/// A pod of a site's cache.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CachePod {
+    /// Its UID.
+    pub uid: String,
+    /// Another operator that manages its replication.
+    pub manager: Option<String>,
+}
+
 /// Labels of the caches' pods. Only what differs is changed.
 pub trait CachePublication: Clone + Send + Sync + 'static {
     /// Sets the labels on the cache pods of each named site, as [`Publication::set_labels`] does.
@@ -158,4 +167,11 @@ pub trait CachePublication: Clone + Send + Sync + 'static {
         group: &Group,
         labels: &BTreeMap<SiteName, CacheLabels>,
     ) -> impl Future<Output = Result<u32, PublicationError>> + Send;
+
+    /// The cache pods of a site, read now. None for a cache that runs outside the cluster.
+    fn cache_pods(
+        &self,
+        group: &Group,
+        site: &SiteName,
+    ) -> impl Future<Output = Result<Vec<CachePod>, PublicationError>> + Send;
 }

@@ -28,6 +28,8 @@ const CLOCKS: Duration = Duration::from_secs(5);
 pub struct Objects {
     /// The pods of each site.
     pub pods: Option<BTreeMap<SiteName, Pods>>,
+    /// For each site whose cache pod shows its flags, whether they protect a Dragonfly from a restarted master.
+    pub protected_caches: BTreeMap<SiteName, bool>,
     /// The addresses that the `DNSEndpoint` names; nothing inside where there is none.
     pub dns: Option<Option<Vec<String>>>,
     /// Where the name of a record leads that the controllers update themselves, as this machine looks it up; an error as text.
@@ -77,6 +79,7 @@ pub fn judge(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Finding> {
     }
     found.extend(problems(group, objects));
     found.extend(pods(group, objects));
+    found.extend(crate::caches::judge(group, objects));
     found.extend(dns(group, objects));
     found.extend(updated_dns(group, objects));
     for (secret, entry) in &objects.missing_secrets {

@@ -9,6 +9,7 @@
 //! nothing that it could mend. Nothing here reaches a server or knows a password: a statement has a place for it.
 
 mod accounts;
+mod caches;
 mod channel;
 mod facts;
 mod finding;
@@ -25,6 +26,7 @@ mod survey;
 mod variables;
 pub mod wire;
 
+pub use caches::BREAK_ON_RESTART;
 pub use facts::{Account, Channel, Guard, Row, Server, Table, questions};
 pub use finding::{Finding, Severity, worst};
 pub use group::{Objects, Pods, clocks, ends_soon, judge as judge_group, server_certificates};

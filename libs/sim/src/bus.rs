@@ -1,14 +1,17 @@
 //! The bus: it remembers what is said, and may drop, repeat and delay each message on its way to each listener.
 
 use std::collections::BTreeMap;
-use std::future::poll_fn;
+use std::future::{poll_fn, ready};
 use std::task::Poll;
 use std::time::Duration;
 
+use bloodraven_controllers::dragonfly_promoter::{CacheContext, check_cache};
 use bloodraven_ports::{Actor, Bus, BusError, PresenceReply};
+use bloodraven_types::cache::{CacheInquiry, CacheObstacle};
 use bloodraven_types::{Command, Fact, Group, RunRef};
 
 use crate::bus_state::Mailbox;
+use crate::cache::SimCaches;
 use crate::journal::Event;
 use crate::mutant::Mutant;
 use crate::network::Node;
@@ -206,6 +209,24 @@ impl Bus for SimBus {
         } else {
             PresenceReply::Ready(Some(state.wall_clock_of(name)))
         }
+    }
+
+    async fn check_cache(&self, inquiry: &CacheInquiry) -> Option<CacheObstacle> {
+        let promoter = {
+            let state = self.0.state();
+            let reaches_bus = |who| state.network.passes(&Node::Process(who), &Node::Bus);
+            let is_there = !state.post.silent.contains("dragonfly-promoter") && reaches_bus(self.0.who());
+            state.caches().promoter.clone().filter(|_| is_there)
+        };
+        let caches = SimCaches::of(&self.0);
+        let ctx = CacheContext {
+            cache: caches.clone(),
+            labels: caches,
+            ctx: self.0.step_context(),
+            gate: promoter?,
+            memory: Default::default(),
+        };
+        Box::pin(check_cache(&ctx, inquiry, |_| ready(()))).await
     }
 
     async fn announce(&self, group: &Group) -> Result<(), BusError> {

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bloodraven_ports::{
-    Cache, CacheAddress, CacheError, CacheLabels, CacheObservation, CachePublication, CacheTaken, CacheTakeover,
-    PublicationError, TakeoverError,
+    Cache, CacheAddress, CacheError, CacheLabels, CacheObservation, CachePod, CachePublication, CacheTaken,
+    CacheTakeover, PublicationError, TakeoverError,
 };
-use bloodraven_types::cache::{CacheEngine, CacheLink, CacheRole};
+use bloodraven_types::cache::{CacheEngine, CacheLink, CacheReport, CacheRole};
 use bloodraven_types::{Group, SiteName};
 
 use crate::journal::Event;
@@ -26,6 +26,9 @@ pub use crate::cache_servers::{CacheAnswers, Caches, SimCacheServer, TakeoverFau
 const TRAVEL: Duration = Duration::from_millis(1);
 /// How long a server that does not answer is waited for.
 const PATIENCE: Duration = Duration::from_secs(2);
+
+/// How long the servers have run when a world begins.
+const RAN_BEFORE: Duration = Duration::from_secs(3600);
 
 /// The cache port of a world. Clones share the servers.
 #[derive(Clone)]
@@ -57,6 +60,7 @@ impl SimCaches {
                 history: 1,
                 offset: 10,
                 answers: CacheAnswers::Yes,
+                started: None,
             };
             caches.servers.insert(SiteName::new(*site), server);
             first.get_or_insert_with(|| SiteName::new(*site));
@@ -130,7 +134,7 @@ impl WorldState {
     /// It is over: a frozen one goes on, one that was down is started again.
     pub(crate) fn settle_cache(&mut self, site: &str) {
         let keeps = self.random.below(3);
-        self.caches().come_back(site, keeps);
+        self.caches().come_back(site, keeps, self.now());
     }
 
     /// Every cache answers again, and takeovers do as they should.
@@ -144,8 +148,9 @@ impl WorldState {
 }
 
 impl SimCaches {
-    async fn look(&self, at: &CacheAddress) -> Result<CacheObservation, CacheError> {
+    async fn look(&self, at: &CacheAddress) -> Result<CacheReport, CacheError> {
         self.reach(at).await?;
+        let now = self.world.state().now();
         let errs_about_rings = self.world.state().errs(Mutant::RingLeftAlone);
         let group = self.world.group();
         let caches = self.state();
@@ -180,15 +185,21 @@ impl SimCaches {
                 })
             }
         };
-        Ok(CacheObservation {
+        let mut report = CacheReport::from(CacheObservation {
             engine: CacheEngine::Dragonfly,
             version: "df-v1.40.1".to_owned(),
             role,
             replication_id: Some(server.history.to_string()),
             offset: Some(server.offset),
             keys: Some(server.offset),
-            survives_master_restart: true,
-        })
+            survives_master_restart: false,
+        });
+        report.uptime = Some(
+            server
+                .started
+                .map_or(now + RAN_BEFORE, |started| now.saturating_sub(started)),
+        );
+        Ok(report)
     }
 
     async fn ask(&self, takeover: &CacheTakeover) -> Result<CacheTaken, TakeoverError> {
@@ -241,14 +252,11 @@ impl SimCaches {
             | None => {}
         }
         self.travel().await;
-        let target_offset = self
-            .state()
-            .servers
-            .get(&takeover.target.site)
-            .map(|server| server.offset);
+        let target = self.state().servers.get(&takeover.target.site).cloned();
         Ok(CacheTaken {
             method: CacheEngine::Dragonfly.takeover_method(),
-            target_offset,
+            target_offset: target.as_ref().map(|server| server.offset),
+            replication_id: target.map(|server| server.history.to_string()),
         })
     }
 
@@ -258,7 +266,27 @@ impl SimCaches {
 }
 
 impl Cache for SimCaches {
-    async fn observe(&self, at: &CacheAddress) -> Result<CacheObservation, CacheError> {
+    async fn has_keys_of(&self, master: &CacheAddress, replica: &CacheAddress) -> Result<bool, CacheError> {
+        self.reach(master).await?;
+        self.reach(replica).await?;
+        let offset = |at: &CacheAddress| self.state().servers.get(&at.site).map(|server| server.offset);
+        Ok(offset(master) >= offset(replica))
+    }
+
+    async fn is_online(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<bool, CacheError> {
+        self.reach(master).await?;
+        Ok(self.state().is_linked(&master.site, &replica.site))
+    }
+
+    async fn reconnect(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<(), CacheError> {
+        self.follow(replica, master).await
+    }
+
+    async fn cut_stalled_clients(&self, at: &CacheAddress) -> Result<u64, CacheError> {
+        self.cut_clients(at).await
+    }
+
+    async fn observe(&self, at: &CacheAddress) -> Result<CacheReport, CacheError> {
         match self.look(at).await {
             Err(CacheError::Silent { site, detail }) if self.world.state().errs(Mutant::SilentCacheTakenForGone) => {
                 Err(CacheError::Gone { site, detail })
@@ -278,6 +306,7 @@ impl Cache for SimCaches {
             (Err(TakeoverError::Unconfirmed { .. }), Some(Mutant::UnconfirmedTakeoverBelieved)) => Ok(CacheTaken {
                 method: CacheEngine::Dragonfly.takeover_method(),
                 target_offset: None,
+                replication_id: None,
             }),
             (result, _) => result,
         }
@@ -315,6 +344,11 @@ impl Cache for SimCaches {
 }
 
 impl CachePublication for SimCaches {
+    async fn cache_pods(&self, _: &Group, site: &SiteName) -> Result<Vec<CachePod>, PublicationError> {
+        self.travel().await;
+        let uid = format!("cache-{site}");
+        Ok(vec![CachePod { uid, manager: None }])
+    }
     async fn set_cache_labels(
         &self,
         group: &Group,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bloodraven_controllers::dragonfly_promoter::CacheGate;
 use bloodraven_ports::CacheLabels;
 use bloodraven_types::{Group, SiteName};
 
@@ -45,6 +46,8 @@ pub struct SimCacheServer {
     pub offset: u64,
     /// Whether it answers.
     pub answers: CacheAnswers,
+    /// When its process started, by the world's time. Absent for one that ran before the world began.
+    pub started: Option<Duration>,
 }
 
 /// All caches, what was asked of them, and what must never have been.
@@ -62,6 +65,8 @@ pub struct Caches {
     pub acknowledged: u64,
     /// Whether the latest takeover moved everything that clients were told of.
     pub moved_all: Option<bool>,
+    /// The gate of the latest dragonfly promoter. Inquiries are answered behind it, and not at all without one.
+    pub promoter: Option<CacheGate>,
     pub(crate) violations: Vec<String>,
     pub(crate) histories: u64,
 }
@@ -141,13 +146,14 @@ impl Caches {
     }
 
     /// A process is started again with nothing, as the replica that its configuration makes it: of the cache that led at `first`.
-    pub(crate) fn come_back_as_configured(&mut self, site: &str, first: &str) {
+    pub(crate) fn come_back_as_configured(&mut self, site: &str, first: &str, now: Duration) {
         self.histories += 1;
         let history = self.histories;
         if let Some(server) = self.servers.get_mut(&SiteName::new(site)) {
             server.follows = (site != first).then(|| SiteName::new(first));
             server.history = history;
             server.offset = 0;
+            server.started = Some(now);
             server.answers = CacheAnswers::Yes;
         }
     }
@@ -164,7 +170,7 @@ impl Caches {
     }
 
     /// A process that is started again is a master with another history: with nothing, or with that many thirds of what it had.
-    pub(crate) fn come_back(&mut self, site: &str, keeps: u64) {
+    pub(crate) fn come_back(&mut self, site: &str, keeps: u64, now: Duration) {
         self.histories += 1;
         let history = self.histories;
         let Some(server) = self.servers.get_mut(&SiteName::new(site)) else {
@@ -174,6 +180,7 @@ impl Caches {
             server.follows = None;
             server.history = history;
             server.offset = server.offset * keeps / 3;
+            server.started = Some(now);
         }
         server.answers = CacheAnswers::Yes;
     }

@@ -350,6 +350,7 @@ impl World {
                 warnings: Vec::new(),
                 remarks: Vec::new(),
                 time: None,
+                cache_skip_reason: None,
             }))),
             Phase::Fencing => {
                 self.state().change(SOURCE, Server::fence);

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use bloodraven_lab::{Lab, ServiceProxy};
+use bloodraven_lab::{Lab, ProcessName, ProcessState, ServiceProxy};
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client, RedisError, cmd};
+use redis::{AsyncConnectionConfig, Client, RedisError, cmd, pipe};
 use serde_json::json;
 use tokio::task::JoinHandle;
 
@@ -28,6 +29,14 @@ const RETRY: Duration = Duration::from_millis(20);
 const PATIENCE: Duration = Duration::from_secs(15);
 /// How many keys one look asks for.
 const BATCH: usize = 500;
+
+/// How many databases the sessions are spread over.
+const DATABASES: u64 = 4;
+/// How often the supervisor looks for caches that have exited.
+const SUPERVISE_EVERY: Duration = Duration::from_millis(50);
+
+/// The number of the next writer's first session. No two writers share a key, which would hide a loss.
+static FIRST_SESSION: AtomicU64 = AtomicU64::new(0);
 
 /// An application that writes one session key after the other through the caches' Service.
 #[derive(Debug)]
@@ -87,11 +96,42 @@ impl Stack {
         Ok(SessionWriter { task, seen })
     }
 
+    /// Does `work` while every cache that exits is started again, as a container runtime does. A Dragonfly exits after each takeover.
+    ///
+    /// # Errors
+    /// When a cache cannot be started.
+    pub async fn with_cache_supervisor<T>(&self, work: impl Future<Output = T>) -> Result<T, StackError> {
+        let supervise = async {
+            loop {
+                for node in self.lab().valkey_nodes() {
+                    let cache = ProcessName::valkey(&node.site);
+                    if self.lab().process_state(&cache)? == ProcessState::Stopped {
+                        self.lab().start(&cache).await?;
+                    }
+                }
+                tokio::time::sleep(SUPERVISE_EVERY).await;
+            }
+        };
+        tokio::select! {
+            done = Box::pin(work) => Ok(done),
+            failed = Box::pin(supervise) => failed,
+        }
+    }
+
     /// Asks the cache server of a site.
     ///
     /// # Errors
     /// When there is none, or it does not answer.
     pub async fn ask_cache<T: redis::FromRedisValue>(&self, site: &str, words: &[&str]) -> Result<T, StackError> {
+        self.ask_database(site, 0, words).await
+    }
+
+    async fn ask_database<T: redis::FromRedisValue>(
+        &self,
+        site: &str,
+        database: u64,
+        words: &[&str],
+    ) -> Result<T, StackError> {
         let mut nodes = self.lab().valkey_nodes().iter();
         let node = nodes
             .find(|node| node.site == site)
@@ -99,6 +139,9 @@ impl Stack {
         let password = &self.lab().credentials().valkey.password;
         let asked = async {
             let mut connection = connect(node.address(), password).await?;
+            if database > 0 {
+                cmd("SELECT").arg(database).exec_async(&mut connection).await?;
+            }
             let mut words = words.iter();
             let mut command = cmd(words.next().unwrap_or(&"PING"));
             words.for_each(|word| {
@@ -113,12 +156,19 @@ impl Stack {
 /// How many of these sessions the cache of a site has.
 async fn count_kept(stack: &Stack, site: &str, numbers: &[u64]) -> Result<u64, StackError> {
     let mut kept = 0;
-    for batch in numbers.chunks(BATCH) {
-        let keys: Vec<String> = batch.iter().map(|number| key(*number)).collect();
-        let words: Vec<&str> = std::iter::once("MGET").chain(keys.iter().map(String::as_str)).collect();
-        let found: Vec<Option<String>> = stack.ask_cache(site, &words).await?;
-        let sound = |(found, number): &(Option<String>, &u64)| *found == Some(number.to_string());
-        kept += found.into_iter().zip(batch).filter(sound).count() as u64;
+    for database in 0..DATABASES {
+        let numbers: Vec<u64> = numbers
+            .iter()
+            .copied()
+            .filter(|number| number % DATABASES == database)
+            .collect();
+        for batch in numbers.chunks(BATCH) {
+            let keys: Vec<String> = batch.iter().map(|number| key(*number)).collect();
+            let words: Vec<&str> = std::iter::once("MGET").chain(keys.iter().map(String::as_str)).collect();
+            let found: Vec<Option<String>> = stack.ask_database(site, database, &words).await?;
+            let sound = |(found, number): &(Option<String>, &u64)| *found == Some(number.to_string());
+            kept += found.into_iter().zip(batch).filter(sound).count() as u64;
+        }
     }
     Ok(kept)
 }
@@ -130,11 +180,11 @@ impl SessionWriter {
         self.lock().acknowledged.len() as u64
     }
 
-    /// Stops, and counts what the cache of `site` has of what was acknowledged.
+    /// Stops, and counts what the cache of `site` has of what was acknowledged. It may be called again to count at another time.
     ///
     /// # Errors
     /// When the cache does not answer.
-    pub async fn stop(self, stack: &Stack, site: &str) -> Result<SessionReport, StackError> {
+    pub async fn stop(&self, stack: &Stack, site: &str) -> Result<SessionReport, StackError> {
         self.task.abort();
         let (numbers, client_errors) = {
             let seen = self.lock();
@@ -180,7 +230,7 @@ fn key(number: u64) -> String {
 
 async fn write(service: SocketAddr, password: String, seen: Arc<Mutex<Seen>>) {
     let mut connection: Option<MultiplexedConnection> = None;
-    for number in 0_u64.. {
+    for number in FIRST_SESSION.fetch_add(1 << 32, Ordering::Relaxed).. {
         loop {
             let written = write_one(&mut connection, service, &password, number).await;
             if note(&seen, number, written.is_ok()) {
@@ -217,9 +267,14 @@ async fn write_one(
         Some(open) => open,
         None => connection.insert(connect(service, password).await?),
     };
-    let mut command = cmd("SET");
-    command.arg(key(number)).arg(number);
-    command.query_async(open).await
+    let mut commands = pipe();
+    commands
+        .cmd("SELECT")
+        .arg(number % DATABASES)
+        .cmd("SET")
+        .arg(key(number))
+        .arg(number);
+    commands.exec_async(open).await
 }
 
 async fn connect(address: SocketAddr, password: &str) -> Result<MultiplexedConnection, RedisError> {

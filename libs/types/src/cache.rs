@@ -1,9 +1,12 @@
 //! What a cache server says of itself, and what is kept of it in `status.dragonfly`.
 
+use std::ops::Deref;
+use std::time::Duration;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::SiteName;
+use crate::ids::{GroupKey, SiteName};
 use crate::record::TakeoverMethod;
 use crate::time::Timestamp;
 use crate::words::StepState;
@@ -35,8 +38,113 @@ pub struct CacheObservation {
     pub offset: Option<u64>,
     /// How many keys it holds in all databases; absent when it does not say, which is not the same as none.
     pub keys: Option<u64>,
-    /// Whether a master that comes back with another history leaves this server's data alone (report B66).
+    /// Whether the server reports that it keeps its data when its master restarts. No supported engine reports this.
     pub survives_master_restart: bool,
+}
+
+/// An observation, with what else is known about the server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CacheReport {
+    /// The server's replication state.
+    pub observation: CacheObservation,
+    /// How long its process has been running.
+    pub uptime: Option<Duration>,
+    /// When its process started, by the observer's clock.
+    pub start_time: Option<Timestamp>,
+    /// Another program that manages its replication, such as Sentinel.
+    pub manager: Option<String>,
+    /// The UID of its pod.
+    pub pod_uid: Option<String>,
+    /// For a restarted master: whether it has the keys that were sampled from its most current replica.
+    pub has_replica_keys: Option<bool>,
+}
+
+impl From<CacheObservation> for CacheReport {
+    fn from(observation: CacheObservation) -> Self {
+        Self {
+            observation,
+            uptime: None,
+            start_time: None,
+            manager: None,
+            pod_uid: None,
+            has_replica_keys: None,
+        }
+    }
+}
+
+impl Deref for CacheReport {
+    type Target = CacheObservation;
+
+    fn deref(&self) -> &CacheObservation {
+        &self.observation
+    }
+}
+
+/// Asks whether the cache can move with a planned failover.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct CacheInquiry {
+    /// The group's namespace.
+    pub namespace: String,
+    /// The group's name.
+    pub group: String,
+    /// The site of the current primary.
+    pub source: SiteName,
+    /// The site of the next primary.
+    pub target: SiteName,
+    /// Whether to repair what can be repaired. A dry run changes nothing.
+    pub repair: bool,
+}
+
+impl CacheInquiry {
+    /// An inquiry about moving the cache of a group from `source` to `target`.
+    pub fn new(group: &GroupKey, source: &SiteName, target: &SiteName, repair: bool) -> Self {
+        Self {
+            namespace: group.namespace.clone(),
+            group: group.name.clone(),
+            source: source.clone(),
+            target: target.clone(),
+            repair,
+        }
+    }
+
+    /// The group.
+    pub fn key(&self) -> GroupKey {
+        GroupKey::new(self.namespace.clone(), self.group.clone())
+    }
+}
+
+/// Why the cache cannot move with a planned failover now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct CacheObstacle {
+    /// What the failover should do about it.
+    pub kind: CacheObstacleKind,
+    /// The cause. The text stays the same while the cause does.
+    pub detail: String,
+}
+
+/// The kinds of [`CacheObstacle`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum CacheObstacleKind {
+    /// It is expected to end soon, so the failover waits before the fence.
+    Temporary,
+    /// Waiting does not help, so `onSyncTimeout` applies.
+    Lasting,
+    /// The master is at the target already, so there is nothing to move.
+    AtTarget,
+}
+
+impl CacheObstacle {
+    /// An obstacle of this kind.
+    pub fn new(kind: CacheObstacleKind, detail: impl Into<String>) -> Self {
+        let detail = detail.into();
+        Self { kind, detail }
+    }
 }
 
 /// What a cache server does.
@@ -226,7 +334,7 @@ pub enum CacheSiteRole {
     Master,
     /// It follows the leading one.
     Replica,
-    /// It takes writes beside the leading one and holds data: for a human to decide about.
+    /// It is a second master and has data. `staleReason` says whether it is attached automatically.
     StaleMaster,
     /// It follows no cache and is empty, or follows another one.
     Unconfigured,
@@ -264,6 +372,27 @@ pub struct CacheSiteStatus {
     /// What is wrong with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
+    /// When its process started, to within a few seconds. A later time reveals a restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_time: Option<Timestamp>,
+    /// Why its data is not current. Absent once it replicates from the master.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stale_reason: Option<StaleReason>,
+    /// The UID of the master's pod. A master that does not answer is replaced once this pod is deleted.
+    #[serde(default, rename = "podUID", skip_serializing_if = "Option::is_none")]
+    pub pod_uid: Option<String>,
+}
+
+/// Why a cache's data is not current (`status.dragonfly.sites[].staleReason`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub enum StaleReason {
+    /// Another cache has become the master. This one is attached to it, whatever it holds.
+    Superseded,
+    /// It or the master has restarted. It is attached unless it has more than twice the master's keys.
+    Restarted,
+    /// Someone else made it a master. It is left to an administrator.
+    Detached,
 }
 
 impl CacheSiteRole {

@@ -120,6 +120,9 @@ pub struct Granted {
     /// When that was, by the clock of the process that looked: it is evidence of that moment. Absent when an older release did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<Timestamp>,
+    /// Why the run leaves the cache where it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache_skip_reason: Option<String>,
 }
 
 /// The claim cannot be granted yet.
@@ -248,6 +251,9 @@ pub struct CacheTakenOver {
     /// How it took over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub method: Option<TakeoverMethod>,
+    /// The new master's replication ID.
+    #[serde(default, rename = "replicationID", skip_serializing_if = "Option::is_none")]
+    pub replication_id: Option<String>,
 }
 
 /// The cache could not be synced or promoted.
@@ -262,6 +268,9 @@ pub struct CacheFailed {
     /// Whether other work on the caches kept the takeover from being started.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deferred: bool,
+    /// Whether a master with all sessions was seen, so that none is lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub data_intact: bool,
 }
 
 /// The target is proven writable.

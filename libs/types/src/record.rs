@@ -151,6 +151,9 @@ pub struct Admission {
     /// When a deferred request is tried again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_time: Option<Timestamp>,
+    /// Why the run leaves the cache where it is, as found before the fence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache_skip_reason: Option<String>,
 }
 
 /// The fence on the source.
@@ -223,10 +226,10 @@ pub struct DragonflyRun {
     /// The takeover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takeover: Option<Takeover>,
-    /// What became of the sessions.
+    /// What became of the sessions. Absent when the cache stayed where it was, with its data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sessions: Option<Sessions>,
-    /// Why they were lost.
+    /// Why the cache did not move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
 }
@@ -245,7 +248,7 @@ pub enum OffsetState {
 pub enum Sessions {
     /// The target cache took over with everything.
     Preserved,
-    /// It did not.
+    /// It did not, and no master with all sessions was seen.
     Lost,
 }
 

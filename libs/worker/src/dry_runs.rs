@@ -1,9 +1,10 @@
 //! The clients that dry runs are answered with.
 
-use bloodraven_bus::Connection;
+use bloodraven_bus::{Connection, NatsBus};
 use bloodraven_controllers::topology_manager::dry_run_requests::DryRunClient;
 use bloodraven_kubernetes::KubernetesStore;
-use bloodraven_ports::StoreError;
+use bloodraven_ports::{Bus, StoreError};
+use bloodraven_service::SystemClock;
 use bloodraven_types::Group;
 use bloodraven_types::preflight::{DryRun, Rights};
 
@@ -14,6 +15,7 @@ use crate::rights;
 #[derive(Clone)]
 pub struct DryRuns {
     connection: Connection,
+    bus: NatsBus<SystemClock>,
     store: KubernetesStore,
 }
 
@@ -22,12 +24,17 @@ impl DryRuns {
     pub fn of(clients: &Clients) -> Self {
         Self {
             connection: clients.connection.clone(),
+            bus: clients.bus.clone(),
             store: clients.store.clone(),
         }
     }
 }
 
 impl DryRunClient for DryRuns {
+    fn bus(&self) -> &impl Bus {
+        &self.bus
+    }
+
     async fn rights(&self, group: &Group) -> Rights {
         let mut programs = rights::PROGRAMS.to_vec();
         if group.spec.dragonfly.as_ref().is_some_and(|cache| cache.enabled) {

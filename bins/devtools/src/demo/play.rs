@@ -38,15 +38,20 @@ struct Played {
 
 /// Plays all runs and judges. What they were played on is still up.
 pub(crate) async fn play(workspace: &Workspace, programs: PathBuf, options: &Demo) -> anyhow::Result<(Stack, Outcome)> {
-    let servers = if options.without_cache {
-        "MySQL"
-    } else {
-        "MySQL and Valkey"
+    let servers = match (options.without_cache, CacheProgram::real_dragonfly()) {
+        (true, _) => "MySQL",
+        (false, Some(_)) => "MySQL and Dragonfly",
+        (false, None) => "MySQL and Valkey",
     };
     story::heading(&format!(
         "starting {servers} at three sites, NATS, an API server and the programs"
     ));
     let stack = start(workspace, programs, options).await?;
+    let outcome = stack.with_cache_supervisor(play_on(&stack, options)).await??;
+    Ok((stack, outcome))
+}
+
+async fn play_on(stack: &Stack, options: &Demo) -> anyhow::Result<Outcome> {
     let ledger = stack.start_ledger_with(&stack.ledger_options()).await?;
     writes(&ledger, WRITES_BETWEEN).await?;
     println!(
@@ -66,7 +71,7 @@ pub(crate) async fn play(workspace: &Workspace, programs: PathBuf, options: &Dem
     let mut keys_before = 0;
     for number in 0..options.switchovers {
         keys_before = sessions.as_ref().map_or(0, SessionWriter::acknowledged);
-        played.push(switch_over(&stack, &ledger, number).await?);
+        played.push(switch_over(stack, &ledger, number).await?);
     }
     let missing = WRITES_IN_ALL.saturating_sub(ledger.running.acknowledged());
     writes(&ledger, missing).await?;
@@ -76,18 +81,17 @@ pub(crate) async fn play(workspace: &Workspace, programs: PathBuf, options: &Dem
         None => None,
         Some(sessions) => {
             let leading = stack.active_site().await?;
-            let sessions = sessions.stop(&stack, &leading).await?;
+            let sessions = sessions.stop(stack, &leading).await?;
             let engine = engine(&stack.record().await?, &leading)?;
             Some(cache_outcome(engine, keys_before, &sessions, &played))
         }
     };
     let emergency = match options.without_sidecars {
         true => None,
-        false => Some(emergency::kill_primary(&stack, &ledger).await?),
+        false => Some(emergency::kill_primary(stack, &ledger).await?),
     };
 
-    let outcome = judge(&stack, ledger, &played, cache, emergency).await?;
-    Ok((stack, outcome))
+    judge(stack, ledger, &played, cache, emergency).await
 }
 
 /// Starts the servers and the programs.
@@ -99,7 +103,8 @@ async fn start(workspace: &Workspace, programs: PathBuf, options: &Demo) -> anyh
         ..StackOptions::new(&format!("demo-{}", std::process::id()))
     };
     if !options.without_cache {
-        stack_options = stack_options.with_cache(CacheProgram::Valkey, json!({ "onSyncTimeout": "Fail" }));
+        let program = CacheProgram::real_dragonfly().unwrap_or(CacheProgram::Valkey);
+        stack_options = stack_options.with_cache(program, json!({ "onSyncTimeout": "Fail" }));
     }
     if !options.without_sidecars {
         stack_options = stack_options.with_sidecars();

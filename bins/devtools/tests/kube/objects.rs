@@ -63,6 +63,7 @@ const RENDERINGS: [(&str, [&str; 3], &[&str]); 11] = [
         &[
             "accounts.existingSecret=accounts",
             "cache.enabled=true",
+            "cache.engine=dragonfly",
             "cache.existingSecret=cache",
             "networkPolicies.enabled=true",
         ],

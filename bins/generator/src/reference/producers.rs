@@ -16,10 +16,6 @@ const KNOWS_ALL: [&str; 3] = ["libs/types", "libs/messages", "bins/kubectl-blood
 /// Words that nothing says any more, or not yet, and why users still find them.
 const KEPT: &[(&str, &str)] = &[
     (
-        "Fact::Refused",
-        "messages v1 has it, so that a program of another release may tell it",
-    ),
-    (
         "EmergencyWaitReason::PromotionUnconfirmed",
         "a stored record of an earlier release may have it",
     ),
@@ -324,8 +320,10 @@ mod tests {
             error.contains("Fact::Told") && error.contains("Reason::TargetLost"),
             "{error}"
         );
-        assert!(!error.contains("Fact::Refused"), "{error}");
-        let error = check(&[of("Fact::Refused(refused)")]).unwrap_err().to_string();
-        assert!(error.contains("Fact::Refused"), "{error}");
+        assert!(!error.contains("WaitReason::StatusUnsettled"), "{error}");
+        let error = check(&[of("Waiting { reason: WaitReason::StatusUnsettled, detail }")])
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("WaitReason::StatusUnsettled"), "{error}");
     }
 }

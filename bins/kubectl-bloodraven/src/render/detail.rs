@@ -4,6 +4,7 @@ use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::{Group, Timestamp};
 
+use super::caches::caches;
 use super::columns::{fields, table};
 use super::emergency::emergency;
 use super::recovery::recovery;
@@ -19,6 +20,7 @@ pub(crate) fn detail(seen: &Seen, columns: Columns, now: Timestamp) -> String {
     text.push('\n');
     text.push_str(&sites(group, columns, now));
     text.push_str(&unready_sites(group));
+    text.push_str(&caches(group));
     text.push_str(&recovery(group, now));
     if let Some(run) = group.run() {
         text.push('\n');

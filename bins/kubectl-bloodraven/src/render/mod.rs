@@ -1,5 +1,6 @@
 //! What is printed, as pure functions of the group and the time.
 
+mod caches;
 pub(crate) mod columns;
 mod detail;
 mod dry_run;

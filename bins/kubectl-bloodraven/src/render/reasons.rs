@@ -106,8 +106,8 @@ pub(crate) const fn of_reason(reason: Reason) -> Explanation {
         Reason::TargetNotPromotable => says("only PrimaryCandidate sites are promoted", "name a PrimaryCandidate"),
         Reason::AlreadyActive => says("the target has the role already", "nothing is to be done"),
         Reason::TargetUnhealthy => says(
-            "the target is no healthy read-only replica",
-            "mend or reclone it, then ask again",
+            "the target is no healthy read-only replica, or its cache cannot take over",
+            "repair what the message names, or reclone the target, then ask again",
         ),
         Reason::KeyringRotation => says("the target is in a keyring rotation", "ask again after its end"),
         Reason::CooldownActive => says(

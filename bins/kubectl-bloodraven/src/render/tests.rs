@@ -53,6 +53,25 @@ fn a_run_that_succeeded() {
     insta::assert_snapshot!(shown(&Fixture::succeeded(), NARROW));
 }
 
+/// A group with a cache shows its phase and each site's cache. spec: X-CCH-03
+#[test]
+fn a_group_with_caches() {
+    let caches = json!({ "enabled": true, "phase": "Degraded", "message": "the cache of \"ord\" does not follow that of \"iad\"", "sites": [
+        { "name": "iad", "role": "master", "reachable": true, "ready": true, "engine": "dragonfly", "version": "df-v1.40.1" },
+        { "name": "pdx", "role": "replica", "reachable": true, "ready": true, "engine": "dragonfly", "version": "df-v1.40.1",
+          "linkStatus": "up", "sourceHost": "cache-iad:6379" },
+        { "name": "ord", "role": "unreachable", "reachable": false, "ready": false, "message": "no server listens there" },
+    ]});
+    let mut group = Fixture::idle().status("dragonfly", caches).group();
+    assert_eq!(
+        super::caches::caches(&group),
+        "",
+        "the status outlives a cache that was disabled"
+    );
+    group.spec.dragonfly = Some(serde_json::from_value(json!({ "enabled": true })).unwrap());
+    insta::assert_snapshot!(super::caches::caches(&group));
+}
+
 /// A run that waits for its claim says for what. spec: PF-CLI-01
 #[test]
 fn a_run_that_waits() {

@@ -138,6 +138,34 @@ groups:
         annotations:
           summary: 'The primary beside sidecar {{ $labels.instance }} has no news of its write lease for {{ $value | humanizeDuration }}'
           runbook_url: k8s/runbook.md#mysqlwriteleasewithoutnews
+      - alert: CacheWithoutMaster
+        expr: |-
+          (bloodraven_dragonfly_master_up == 0) and on (job, instance) (bloodraven_leader{binary="dragonfly-promoter"} == 1)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The cache of {{ $labels.namespace }}/{{ $labels.group }} has no master'
+          runbook_url: k8s/runbook.md#cachewithoutmaster
+      - alert: CacheNotReady
+        expr: |-
+          (bloodraven_dragonfly_ready == 0 and bloodraven_dragonfly_master_up == 1) and on (job, instance) (bloodraven_leader{binary="dragonfly-promoter"} == 1)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The cache of {{ $labels.namespace }}/{{ $labels.group }} may not survive a failover'
+          runbook_url: k8s/runbook.md#cachenotready
+      - alert: CacheSessionsLost
+        # A counter that was not there before counts from 0.
+        expr: |-
+          bloodraven_dragonfly_session_losses_total
+            - (bloodraven_dragonfly_session_losses_total offset 15m or bloodraven_dragonfly_session_losses_total * 0) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The cache master of {{ $labels.namespace }}/{{ $labels.group }} has failed, and sessions may be lost'
+          runbook_url: k8s/runbook.md#cachesessionslost
       - alert: BloodravenCertificateEnds
         expr: |-
           bloodraven_sidecar_certificate_days_left < 14

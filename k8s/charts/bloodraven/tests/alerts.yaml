@@ -298,3 +298,43 @@ tests:
             exp_annotations:
               summary: A certificate of sidecars or controllers ends in 13 days
               runbook_url: k8s/runbook.md#bloodravencertificateends
+
+  - name: A cache without a master pages, one with a master only warns, and a standby's old view does neither.
+    interval: 1m
+    input_series:
+      - series: bloodraven_leader{job="c", instance="1", binary="dragonfly-promoter"}
+        values: 1x10
+      - series: bloodraven_dragonfly_master_up{job="c", instance="1", namespace="shop", group="orders"}
+        values: 0x10
+      - series: bloodraven_dragonfly_ready{job="c", instance="1", namespace="shop", group="orders"}
+        values: 0x10
+      - series: bloodraven_dragonfly_master_up{job="c", instance="1", namespace="shop", group="carts"}
+        values: 1x10
+      - series: bloodraven_dragonfly_ready{job="c", instance="1", namespace="shop", group="carts"}
+        values: 0x10
+      - series: bloodraven_dragonfly_master_up{job="c", instance="2", namespace="shop", group="carts"}
+        values: 0x10
+      - series: bloodraven_dragonfly_session_losses_total{job="c", instance="1", namespace="shop", group="orders"}
+        values: 0 0 1x8
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: CacheWithoutMaster
+        exp_alerts:
+          - exp_labels: {severity: critical, job: c, instance: "1", namespace: shop, group: orders}
+            exp_annotations:
+              summary: The cache of shop/orders has no master
+              runbook_url: k8s/runbook.md#cachewithoutmaster
+      - eval_time: 6m
+        alertname: CacheNotReady
+        exp_alerts:
+          - exp_labels: {severity: warning, job: c, instance: "1", namespace: shop, group: carts}
+            exp_annotations:
+              summary: The cache of shop/carts may not survive a failover
+              runbook_url: k8s/runbook.md#cachenotready
+      - eval_time: 6m
+        alertname: CacheSessionsLost
+        exp_alerts:
+          - exp_labels: {severity: warning, job: c, instance: "1", namespace: shop, group: orders}
+            exp_annotations:
+              summary: The cache master of shop/orders has failed, and sessions may be lost
+              runbook_url: k8s/runbook.md#cachesessionslost

@@ -2,6 +2,14 @@
 {{- $group := include "mysql-group.group" . -}}
 {{- $fullname := include "mysql-group.fullname" . -}}
 {{- $labels := include "mysql-group.labels" . -}}
+{{- $dragonfly := ternary .Values.cache.dragonfly nil (eq (.Values.cache.engine | default "valkey") "dragonfly") -}}
+{{- $image := .Values.cache.image -}}
+{{- with $dragonfly -}}
+{{- $image = .image -}}
+{{- if lt (int .maxMemory) (mul 256 .threads) -}}
+{{- fail (printf "cache.dragonfly.maxMemory: Dragonfly does not start with less than 256 MiB for each thread; set it to %d or more" (mul 256 .threads)) -}}
+{{- end -}}
+{{- end -}}
 {{- if not .Values.cache.existingSecret }}
 {{- $name := include "mysql-group.cacheSecret" . }}
 {{- $data := dig "data" (dict) (lookup "v1" "Secret" .Release.Namespace $name) }}
@@ -78,17 +86,38 @@ spec:
           type: RuntimeDefault
       containers:
         - name: cache
-          image: {{ include "mysql-group.image" (dict "image" $.Values.cache.image) | quote }}
-          imagePullPolicy: {{ $.Values.cache.image.pullPolicy | quote }}
+          image: {{ include "mysql-group.image" (dict "image" $image) | quote }}
+          imagePullPolicy: {{ $image.pullPolicy | quote }}
+          {{- with $dragonfly }}
+          args:
+            - dragonfly
+            - --logtostderr
+            - --version_check=false
+            - --primary_port_http_enabled=false
+            # Without it, replicas copy a master that has restarted without its data.
+            - --break_replication_on_master_restart=true
+            # One snapshot, written at shutdown. The default name has a timestamp and would fill the volume.
+            - --dir=/data
+            - --dbfilename=dump
+            # Equal on all sites, or every change of the master takes a full synchronisation.
+            - --proactor_threads={{ int .threads }}
+            - --maxmemory={{ int .maxMemory }}mb
+            {{- range .extraArgs }}
+            - {{ . | quote }}
+            {{- end }}
+          {{- else }}
           # A leading server that came back empty would wipe its replicas: it keeps its data on disk. Valkey overwrites its arguments once it has
           # read them, so that no user finds the password among them.
           command: [valkey-server]
           args: [--port, "6379", --dir, /data, --appendonly, "yes", --protected-mode, "no", --repl-diskless-sync-delay, "0",
                  --requirepass, $(PASSWORD), --primaryauth, $(PASSWORD)]
+          {{- end }}
           env:
-            - name: PASSWORD
+            {{- range ternary (list "PASSWORD") (list "DFLY_requirepass" "DFLY_masterauth") (empty $dragonfly) }}
+            - name: {{ . }}
               valueFrom:
                 secretKeyRef: {name: {{ include "mysql-group.cacheSecret" $ | quote }}, key: password}
+            {{- end }}
           ports:
             - {name: cache, containerPort: 6379}
           readinessProbe:

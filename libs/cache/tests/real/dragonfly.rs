@@ -33,7 +33,7 @@ pub(crate) async fn takes_over(program: CacheProgram) -> TestResult {
     let replica = caches
         .sees("pdx", "the offset", |seen| seen.offset >= master.offset)
         .await?;
-    assert!(replica.survives_master_restart, "the flag is set in the lab");
+    assert_eq!(replica.replication_id, master.replication_id);
     let taken = caches.cache.take_over(&caches.takeover(5)).await?;
     assert_eq!(taken.method, TakeoverMethod::ReplTakeover);
     assert!(taken.target_offset >= master.offset, "{taken:?}");
@@ -41,6 +41,7 @@ pub(crate) async fn takes_over(program: CacheProgram) -> TestResult {
     assert!(seen.is_master());
     assert_eq!(seen.keys, Some(50));
     assert_ne!(seen.replication_id, master.replication_id);
+    assert_eq!(seen.replication_id, taken.replication_id);
     caches.ends("iad").await?;
     let error = caches.cache.observe(&caches.address("iad")).await.unwrap_err();
     assert!(matches!(error, CacheError::Gone { .. }), "{error}");

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
-use bloodraven_cache::{CacheOptions, CachePasswords, RedisCache};
+use bloodraven_cache::{CacheLogin, CacheOptions, CachePasswords, RedisCache};
 use bloodraven_lab::{CacheProgram, Lab, LabOptions, ProcessName, ProcessState};
 use bloodraven_ports::{Cache, CacheAddress, CacheObservation, CacheTakeover};
 use bloodraven_types::GroupKey;
@@ -27,9 +27,7 @@ impl Caches {
     /// One server a site, the first the master, all others following it.
     pub(crate) async fn up(hint: &str, program: CacheProgram) -> TestResult<Self> {
         let lab = Lab::up(LabOptions::for_test(hint).with_cache(program)).await?;
-        let passwords = CachePasswords::default();
-        let password = lab.credentials().valkey.password.clone();
-        passwords.set(&group(), Some(SecretString::from(password)));
+        let passwords = passwords(None, &lab.credentials().valkey.password);
         let caches = Self {
             cache: RedisCache::new(CacheOptions::default(), passwords),
             lab,
@@ -81,7 +79,7 @@ impl Caches {
         let started = Instant::now();
         loop {
             let last = match self.cache.observe(&self.address(site)).await {
-                Ok(seen) if holds(&seen) => return Ok(seen),
+                Ok(seen) if holds(&seen) => return Ok(seen.observation),
                 Ok(seen) => format!("{seen:?}"),
                 Err(error) => error.to_string(),
             };
@@ -168,6 +166,17 @@ pub(crate) async fn ask<T: FromRedisValue>(connection: &mut MultiplexedConnectio
         command.arg(argument);
     }
     Ok(command.query_async(connection).await?)
+}
+
+/// The credentials of the tests' group.
+pub(crate) fn passwords(username: Option<&str>, password: &str) -> CachePasswords {
+    let login = CacheLogin {
+        username: username.map(str::to_owned),
+        password: SecretString::from(password),
+    };
+    let passwords = CachePasswords::default();
+    passwords.set(&group(), Some(login));
+    passwords
 }
 
 /// The group of every test.

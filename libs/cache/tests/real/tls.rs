@@ -3,12 +3,12 @@
 use std::process::Command;
 use std::time::Duration;
 
-use bloodraven_cache::{CacheOptions, CachePasswords, CacheTls, RedisCache};
+use bloodraven_cache::{CacheOptions, CacheTls, ClientIdentity, RedisCache};
 use bloodraven_lab::{Lab, LabOptions};
 use bloodraven_ports::{Cache, CacheAddress, CacheError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::fixture::{TestResult, group};
+use crate::fixture::{TestResult, group, passwords};
 
 /// Runs openssl in a folder.
 fn openssl(folder: &std::path::Path, arguments: &str) -> TestResult {
@@ -22,8 +22,8 @@ fn openssl(folder: &std::path::Path, arguments: &str) -> TestResult {
     Err(String::from_utf8_lossy(&output.stderr).into_owned().into())
 }
 
-/// A certificate whose authority is trusted and that names the host is talked to; one of another authority is not, and the
-/// server is told nothing. spec: X-VK-01
+/// A certificate whose authority is trusted and that names the host is talked to; one of another authority is not, and a
+/// server that requires a client certificate gets one. spec: X-VK-01
 #[tokio::test]
 async fn only_a_trusted_server_is_talked_to() -> TestResult {
     let folder = tempfile::tempdir()?;
@@ -47,39 +47,48 @@ async fn only_a_trusted_server_is_talked_to() -> TestResult {
     )?;
     let lab = Lab::up(LabOptions::for_test("vk-tls").with_valkey()).await?;
     let plain = lab.valkey_nodes().first().ok_or("no server")?.address();
-    let relay = relay(&at("cache.pem"), &at("cache.key"), plain).await?;
-    let passwords = CachePasswords::default();
-    passwords.set(&group(), Some(lab.credentials().valkey.password.clone().into()));
+    let relay = relay(folder.path(), plain).await?;
+    let passwords = passwords(None, &lab.credentials().valkey.password);
     let address = CacheAddress {
         group: group(),
         site: "iad".into(),
         host: "127.0.0.1".to_owned(),
         port: relay,
     };
-    let with = |authority: &str| {
+    let identity = ClientIdentity {
+        certificate: at("cache.pem"),
+        key: at("cache.key"),
+    };
+    let with = |authority: &str, identity: Option<&ClientIdentity>| {
         let options = CacheOptions {
             connect_timeout: Duration::from_secs(5),
             tls: CacheTls::Verified {
                 certificate_authority: Some(at(authority)),
+                identity: identity.cloned(),
             },
             ..CacheOptions::default()
         };
         RedisCache::new(options, passwords.clone())
     };
-    assert!(with("good.pem").observe(&address).await?.is_master());
-    let error = with("other.pem").observe(&address).await.unwrap_err();
-    assert!(matches!(error, CacheError::Silent { .. }), "{error}");
+    assert!(with("good.pem", Some(&identity)).observe(&address).await?.is_master());
+    for cache in [with("other.pem", Some(&identity)), with("good.pem", None)] {
+        let error = cache.observe(&address).await.unwrap_err();
+        assert!(matches!(error, CacheError::Silent { .. }), "{error}");
+    }
     Ok(())
 }
 
 /// A server that speaks TLS before one that does not: what a sidecar or a load balancer does.
-async fn relay(certificate: &std::path::Path, key: &std::path::Path, to: std::net::SocketAddr) -> TestResult<u16> {
+async fn relay(folder: &std::path::Path, to: std::net::SocketAddr) -> TestResult<u16> {
     use rustls::pki_types::pem::PemObject;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-    let chain = vec![CertificateDer::from_pem_file(certificate)?];
+    let chain = vec![CertificateDer::from_pem_file(folder.join("cache.pem"))?];
+    let mut trusted = rustls::RootCertStore::empty();
+    trusted.add(CertificateDer::from_pem_file(folder.join("good.pem"))?)?;
+    let clients = rustls::server::WebPkiClientVerifier::builder(trusted.into()).build()?;
     let config = rustls::ServerConfig::builder()
-        .with_no_client_auth()
-        .with_single_cert(chain, PrivateKeyDer::from_pem_file(key)?)?;
+        .with_client_cert_verifier(clients)
+        .with_single_cert(chain, PrivateKeyDer::from_pem_file(folder.join("cache.key"))?)?;
     let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(config));
     let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0)).await?;
     let port = listener.local_addr()?.port();

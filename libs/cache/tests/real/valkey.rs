@@ -156,7 +156,7 @@ async fn a_target_that_loses_its_connection_is_given_up() -> TestResult {
     cut?;
     let error = taken.unwrap_err().to_string();
     assert!(
-        error.contains("lost its connection") && error.contains("the source leads again"),
+        error.contains("lost its connection") && error.contains("ABORT: "),
         "{error}"
     );
     caches.write_keys("iad", 2).await?;

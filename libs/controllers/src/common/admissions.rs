@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use bloodraven_failover::blocker_wait::BlockerWait;
 use bloodraven_failover::lag::LagWatch;
@@ -24,6 +25,8 @@ pub struct Seen {
     pub target_wait: BlockerWait,
     /// How its target catches up.
     pub lag: LagWatch,
+    /// Since when it has waited for its cache, monotonic.
+    pub cache_wait: Option<Duration>,
     /// Held for the length of a look. A command that follows another one waits for the other's look: two of them would make slow servers
     /// slower.
     pub turn: Arc<futures::lock::Mutex<()>>,

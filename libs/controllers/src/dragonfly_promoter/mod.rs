@@ -5,18 +5,22 @@
 //!   claim, MySQL ─► one command ─► confirmed: target's traffic on │ anything else: source's traffic back on, failed
 //! ```
 
+mod check;
 mod gate;
+mod looks;
 mod promotion;
 mod sync;
 mod takeover;
 mod topology;
 mod work;
 
-use bloodraven_failover::judge;
-use bloodraven_ports::{Cache, CachePublication, Clock, Database, GroupStore};
+use bloodraven_failover::{deadlines, judge};
+use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, Database, GroupStore};
+use bloodraven_types::cache::CacheReport;
 use bloodraven_types::fact::{CacheFailed, Fact};
 use bloodraven_types::{Group, Reason, SiteName};
 
+pub use check::check_cache;
 pub use gate::{CacheGate, TakeoverMemory};
 pub use sync::sync_cache;
 pub use takeover::{follow_takeover, take_over_cache};
@@ -25,6 +29,7 @@ pub use work::DragonflyPromoter;
 
 use crate::common::probe;
 use crate::common::step_context::{LossWindow, StepContext};
+use crate::common::time::timeout;
 
 /// What the procedures on caches work with. Clones share the gate and the memory.
 #[derive(Clone)]
@@ -53,6 +58,31 @@ fn failed(reason: Reason, detail: String) -> Fact {
         reason,
         detail,
         deferred: false,
+        data_intact: false,
+    })
+}
+
+/// The cache does not move, and a master with all sessions is known.
+fn left_behind(reason: Reason, detail: String) -> Fact {
+    Fact::CacheFailed(CacheFailed {
+        reason,
+        detail,
+        deferred: false,
+        data_intact: true,
+    })
+}
+
+/// Reads a cache while MySQL is fenced, when one that does not answer must not be waited for (PF-DFY-01).
+async fn observe_promptly<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+    ctx: &CacheContext<K, L, D, S, C>,
+    at: &CacheAddress,
+) -> Result<CacheReport, CacheError> {
+    let seen = timeout(&ctx.ctx.clock, deadlines::CACHE_STALL, ctx.cache.observe(at)).await;
+    seen.unwrap_or_else(|| {
+        Err(CacheError::Silent {
+            site: at.site.clone(),
+            detail: format!("no answer within {:?}", deadlines::CACHE_STALL),
+        })
     })
 }
 

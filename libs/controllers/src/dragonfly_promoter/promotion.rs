@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::cache_topology::{CacheAction, LeadCause};
+use bloodraven_failover::cache_topology::{CacheAction, LeadCause, record_master};
 use bloodraven_failover::deadlines;
 use bloodraven_ports::{Cache, CacheAddress, CachePublication, CacheTakeover, Clock, Database, GroupStore, StoreError};
 use bloodraven_types::cache::{CachePhase, CachePromotion, CachePromotionResult, DragonflyStatus};
-use bloodraven_types::{EventReason, Group, SiteName, StepState, Timestamp};
+use bloodraven_types::{EventReason, Group, SiteName, StepState};
 
 use super::CacheContext;
 use super::topology::PassReport;
@@ -14,6 +14,14 @@ use super::topology::PassReport;
 /// How long a server that was told to lead may take until it says so.
 const SETTLES: Duration = Duration::from_secs(15);
 const INTERVAL: Duration = Duration::from_millis(100);
+
+/// A promotion that has succeeded.
+struct Promoted {
+    result: CachePromotionResult,
+    message: String,
+    /// The new master's replication ID.
+    replication_id: Option<String>,
+}
 
 /// Announces, then does, then says what came of it. The status as it was last written; none when it was not announced.
 pub(super) async fn promote<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
@@ -55,9 +63,15 @@ pub(super) async fn promote<K: Cache, L: CachePublication, D: Database, S: Group
         CacheAction::Follow { .. } => return None,
     };
     let (result, event, message) = match done {
-        Ok((result, message)) => {
-            promoted(&mut status, &target, ctx.ctx.clock.now());
-            (result, EventReason::DragonflyPromotionSucceeded, message)
+        Ok(promoted) => {
+            record_master(&mut status, &target, promoted.replication_id);
+            status.last_promotion_time = Some(ctx.ctx.clock.now().whole_seconds());
+            status.last_promotion_target = Some(target.clone());
+            (
+                promoted.result,
+                EventReason::DragonflyPromotionSucceeded,
+                promoted.message,
+            )
         }
         Err(why) => (CachePromotionResult::Failed, EventReason::DragonflyPromotionFailed, why),
     };
@@ -65,6 +79,7 @@ pub(super) async fn promote<K: Cache, L: CachePublication, D: Database, S: Group
     store.emit(group, event, &message).await;
     if result == CachePromotionResult::SessionsLost {
         store.emit(group, EventReason::DragonflySessionsLost, &message).await;
+        tended.lost_sessions = true;
     }
     tended.promoted = Some((target, result));
     match store.write_dragonfly(&group.key, &group.uid, &status).await {
@@ -86,17 +101,6 @@ async fn announce<S: GroupStore>(store: &S, group: &Group, status: &DragonflySta
     Ok(())
 }
 
-/// Puts the cache that leads since `now` on the status.
-fn promoted(status: &mut DragonflyStatus, target: &SiteName, now: Timestamp) {
-    status.active_site = Some(target.clone());
-    status.last_promotion_time = Some(now.whole_seconds());
-    status.last_promotion_target = Some(target.clone());
-    // The new history is on the status with the next look.
-    if let Some(before) = status.master_replication_id.take() {
-        status.former_replication_id = Some(before);
-    }
-}
-
 /// Puts what came of the promotion on the status.
 fn conclude(status: &mut DragonflyStatus, result: CachePromotionResult, message: &str) {
     status.phase = CachePhase::Reconciling;
@@ -116,7 +120,7 @@ async fn take_over<K: Cache, L: CachePublication, D: Database, S: GroupStore, C:
     source: &SiteName,
     target: &SiteName,
     timeout_seconds: u64,
-) -> Result<(CachePromotionResult, String), String> {
+) -> Result<Promoted, String> {
     let (Some(from), Some(to)) = (CacheAddress::of(group, source), CacheAddress::of(group, target)) else {
         return Err("a site has no cache any more".to_owned());
     };
@@ -126,13 +130,15 @@ async fn take_over<K: Cache, L: CachePublication, D: Database, S: GroupStore, C:
         timeout_seconds,
         reply_grace: deadlines::CACHE_REPLY,
     };
-    ctx.cache.take_over(&asked).await.map_err(|error| error.to_string())?;
-    // One that is gone has no clients left to be cut.
-    let _ = ctx.cache.cut_clients(&from).await;
-    Ok((
-        CachePromotionResult::Success,
-        format!("the cache of \"{target}\" took over from that of \"{source}\""),
-    ))
+    if let Err(error) = ctx.cache.cut_stalled_clients(&from).await {
+        tracing::warn!(group = %group.key, %error, "cannot check the cache for stalled clients");
+    }
+    let taken = ctx.cache.take_over(&asked).await.map_err(|error| error.to_string())?;
+    Ok(Promoted {
+        result: CachePromotionResult::Success,
+        message: format!("the cache of \"{target}\" took over from that of \"{source}\""),
+        replication_id: taken.replication_id,
+    })
 }
 
 /// Tells the replica to lead. An answer that does not come is no failure: the role tells (report B65).
@@ -141,7 +147,7 @@ async fn lead<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Cloc
     group: &Group,
     target: &SiteName,
     cause: LeadCause,
-) -> Result<(CachePromotionResult, String), String> {
+) -> Result<Promoted, String> {
     let address = CacheAddress::of(group, target).ok_or_else(|| format!("\"{target}\" has no cache any more"))?;
     let mut last = match ctx.cache.lead(&address).await {
         Ok(()) => "no master".to_owned(),
@@ -151,16 +157,14 @@ async fn lead<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Cloc
     while ctx.ctx.clock.monotonic() < until {
         match ctx.cache.observe(&address).await {
             Ok(seen) if seen.is_master() => {
-                let why = match cause {
-                    LeadCause::Gone => "its old master is gone",
-                    LeadCause::SiteFenced => "its old master's site lost the primary role and does not answer",
-                    LeadCause::Rewound => "its old master came back with less",
-                    LeadCause::NoMaster => "no cache was a master",
-                };
-                return Ok((
-                    CachePromotionResult::SessionsLost,
-                    format!("the cache of \"{target}\" leads with what it has, since {why}"),
-                ));
+                return Ok(Promoted {
+                    result: CachePromotionResult::SessionsLost,
+                    message: format!(
+                        "the cache of \"{target}\" was promoted with the data that it has, since {}",
+                        cause.describe()
+                    ),
+                    replication_id: seen.observation.replication_id,
+                });
             }
             Ok(_) => {}
             Err(error) => last = error.to_string(),

@@ -2,21 +2,26 @@
 
 use std::time::Duration;
 
-use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, Database, GroupStore};
+use bloodraven_failover::deadlines;
+use bloodraven_ports::{Cache, CacheAddress, CachePublication, Clock, Database, GroupStore};
 use bloodraven_types::cache::CacheObservation;
 use bloodraven_types::command::SyncCache;
 use bloodraven_types::fact::{CacheOffset, CacheSynced, Fact};
 use bloodraven_types::{Group, Reason, RunId};
 
-use super::{CacheContext, MysqlWatch, failed};
+use super::{CacheContext, MysqlWatch, failed, left_behind, observe_promptly};
 use crate::common::step_context::{CancelFlag, GivenCommand, Refused};
+use crate::common::time::timeout;
 
 /// Between two looks at the target cache.
 const INTERVAL: Duration = Duration::from_millis(20);
+/// How long the last look before a stall is declared may take: one round trip between distant sites.
+const LAST_ANSWER: Duration = Duration::from_millis(250);
 /// Between two looks at MySQL meanwhile.
 const MYSQL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Captures the source cache's offset, or, once that is on the record, waits until the target cache has it (PF-DFY-01).
+/// Captures the source cache's offset, or, once that is on the record, waits until the target cache has it, for as long as that makes
+/// progress (PF-DFY-01).
 ///
 /// # Errors
 /// [`Refused`] when the record no longer asks for it.
@@ -36,7 +41,7 @@ pub async fn sync_cache<K: Cache, L: CachePublication, D: Database, S: GroupStor
             "\"{}\" or \"{}\" has no cache in spec.sites",
             command.source, command.target
         );
-        return Ok(failed(Reason::DragonflySyncTimeout, detail));
+        return Ok(left_behind(Reason::DragonflySyncTimeout, detail));
     };
     let fact = match command.source_offset {
         None => capture(ctx, given.about.run_id, &source, &target).await,
@@ -55,7 +60,7 @@ async fn capture<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: C
     source: &CacheAddress,
     target: &CacheAddress,
 ) -> Fact {
-    let captured = match ctx.cache.observe(source).await {
+    let captured = match observe_promptly(ctx, source).await {
         Ok(seen) if seen.is_master() => seen,
         Ok(_) => {
             // The role is elsewhere: nothing is captured of a cache that does not lead (PF-DFY-05).
@@ -71,7 +76,7 @@ async fn capture<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: C
         return Fact::CacheOffset(CacheOffset { offset: None });
     };
     ctx.memory.captured(run, captured.replication_id.clone());
-    match ctx.cache.observe(target).await {
+    match observe_promptly(ctx, target).await {
         Ok(seen) => match reached(&seen, &captured.replication_id, offset) {
             Some(target_offset) => Fact::CacheSynced(CacheSynced {
                 target_offset,
@@ -80,7 +85,7 @@ async fn capture<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: C
             }),
             None => Fact::CacheOffset(CacheOffset { offset: Some(offset) }),
         },
-        Err(_) => Fact::CacheOffset(CacheOffset { offset: Some(offset) }),
+        Err(error) => left_behind(Reason::DragonflySyncTimeout, error.to_string()),
     }
 }
 
@@ -95,32 +100,37 @@ async fn wait<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Cloc
     let clock = &ctx.ctx.clock;
     let mut watch = MysqlWatch::default();
     let mut next_look = clock.monotonic() + MYSQL_INTERVAL;
+    let (mut progress, mut stalls_at) = (None, clock.monotonic() + deadlines::CACHE_STALL);
     loop {
-        let last = match ctx.cache.observe(target).await {
-            Ok(seen) => match reached(&seen, &None, offset) {
-                Some(target_offset) => {
+        let left = stalls_at.saturating_sub(clock.monotonic()).max(LAST_ANSWER);
+        let last = match timeout(clock, left, ctx.cache.observe(target)).await {
+            Some(Ok(seen)) => {
+                if let Some(target_offset) = reached(&seen, &None, offset) {
                     return Ok(Fact::CacheSynced(CacheSynced {
                         target_offset,
                         source_offset: None,
                         method: Some(seen.engine.takeover_method()),
                     }));
                 }
-                None => match seen.offset {
+                // In a full synchronisation there is no offset yet, and the number of keys grows.
+                let position = seen.offset.or(seen.keys);
+                if progress.replace(position).is_some_and(|before| position > before) && !seen.is_master() {
+                    stalls_at = clock.monotonic() + deadlines::CACHE_STALL;
+                }
+                match seen.offset {
                     Some(reached) => format!("it is at {reached} of {offset}"),
-                    None => format!("it tells no offset, and has to reach {offset}"),
-                },
-            },
-            Err(error @ (CacheError::Gone { .. } | CacheError::Silent { .. } | CacheError::Loading { .. })) => {
-                error.to_string()
+                    None => format!("it reports no offset, and has to reach {offset}"),
+                }
             }
-            Err(error @ (CacheError::Refused { .. } | CacheError::Malformed { .. })) => error.to_string(),
+            Some(Err(error)) => error.to_string(),
+            None => "it does not answer".to_owned(),
         };
-        if clock.now() >= given.command.deadline {
+        if clock.now() >= given.command.deadline || clock.monotonic() >= stalls_at {
             let detail = format!(
                 "the cache of \"{}\" did not reach the source's offset: {last}",
                 target.site
             );
-            return Ok(failed(Reason::DragonflySyncTimeout, detail));
+            return Ok(left_behind(Reason::DragonflySyncTimeout, detail));
         }
         if cancel.is_set() {
             return Err(Refused::Cancelled);

@@ -1,6 +1,7 @@
 //! The takeover: asked for once, by the process that first heard the command, and finished only on a success that it was told.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::time::Duration;
 
 use bloodraven_failover::deadlines;
@@ -12,13 +13,18 @@ use bloodraven_types::command::TakeOverCache;
 use bloodraven_types::fact::{CacheFailed, CacheTakenOver, Fact};
 use bloodraven_types::{Group, Reason, RunId, SiteName};
 
+use futures::stream::{FuturesUnordered, StreamExt as _};
+
 use super::gate::Moved;
-use super::{CacheContext, MysqlWatch, another_writer, failed};
+use super::{CacheContext, MysqlWatch, another_writer, failed, left_behind, observe_promptly};
 use crate::common::step_context::{CLAIM_HOLDS_FOR, CancelFlag, GivenCommand, Refused};
 use crate::common::time::timeout;
 
 /// Between two looks at MySQL that does not answer.
 const RETRY: Duration = Duration::from_millis(500);
+
+/// How long the caches may take, after a failed takeover, to show that the sessions are still there. MySQL is fenced meanwhile.
+const INTACT_WITHIN: Duration = Duration::from_millis(300);
 
 struct Takeover<'a, K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> {
     ctx: &'a CacheContext<K, L, D, S, C>,
@@ -112,6 +118,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
     /// phase's end, and would move the cache of a run that goes on without it (PF-DFY-07).
     fn time_to_begin(&self) -> Duration {
         let command = &self.given.command;
+        // Dragonfly may go on with it long after this process has stopped waiting.
         let lasts = Duration::from_secs(command.timeout_seconds) + deadlines::CACHE_REPLY;
         let left = command.deadline.since(self.ctx.ctx.clock.now());
         left.saturating_sub(lasts)
@@ -155,14 +162,14 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
                 "\"{}\" or \"{}\" has no cache in spec.sites",
                 command.source, command.target
             );
-            return Ok(failed(Reason::DragonflyPromotionFailed, detail));
+            return Ok(left_behind(Reason::DragonflyPromotionFailed, detail));
         };
         let (mysql, detail) = futures::join!(self.prove_mysql(group), self.not_takeable(&source, &target));
         if let Some(fact) = mysql? {
             return Ok(fact);
         }
         if let Some(detail) = detail {
-            return Ok(failed(Reason::DragonflyPromotionFailed, detail));
+            return Ok(self.not_moved(group, detail).await);
         }
         if self.time_to_begin().is_zero() {
             return Ok(too_late("what has to be proven before took too long"));
@@ -197,7 +204,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
             source: source.clone(),
             target,
             timeout_seconds: command.timeout_seconds,
-            reply_grace: deadlines::CACHE_REPLY,
+            reply_grace: deadlines::CACHE_REPLY_FENCED,
         };
         tracing::info!(run = %run, cache = %asked.target, seconds = asked.timeout_seconds, "asking for the cache takeover");
         match self.ctx.cache.take_over(&asked).await {
@@ -205,6 +212,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
                 let fact = Fact::CacheTakenOver(CacheTakenOver {
                     target_offset: taken.target_offset,
                     method: Some(taken.method),
+                    replication_id: taken.replication_id,
                 });
                 self.ctx.memory.conclude(run, &fact);
                 self.ctx.memory.leave(
@@ -248,7 +256,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
 
     /// Why this pair of caches is not to be touched: a role that is elsewhere, or a source that lost its history.
     async fn not_takeable(&self, source: &CacheAddress, target: &CacheAddress) -> Option<String> {
-        let (master, replica) = futures::join!(self.ctx.cache.observe(source), self.ctx.cache.observe(target));
+        let (master, replica) = futures::join!(observe_promptly(self.ctx, source), observe_promptly(self.ctx, target));
         let (master, replica) = match (master, replica) {
             (Ok(master), Ok(replica)) => (master, replica),
             (Err(error), _) | (_, Err(error)) => return Some(error.to_string()),
@@ -279,9 +287,40 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
 
     /// Nothing was proven: the source's traffic label goes back, and the record says so.
     async fn unconfirmed(&self, group: &Group, detail: &str) -> Fact {
-        self.label(group, &self.given.command.source, CacheSiteRole::Master, true)
-            .await;
-        failed(Reason::DragonflyPromotionFailed, detail.to_owned())
+        let label = self.label(group, &self.given.command.source, CacheSiteRole::Master, true);
+        futures::join!(label, self.not_moved(group, detail.to_owned())).1
+    }
+
+    /// The failure, and whether the sessions are still at the source or have reached the target after all (PF-DFY-08).
+    async fn not_moved(&self, group: &Group, detail: String) -> Fact {
+        let command = &self.given.command;
+        let captured = self.ctx.memory.history(self.given.about.run_id);
+        let recorded = group
+            .status
+            .dragonfly
+            .as_ref()
+            .and_then(|status| status.master_replication_id.as_ref());
+        let history = captured.as_ref().or(recorded);
+        let has_sessions = async |site: &SiteName| {
+            let seen = self.ctx.cache.observe(&CacheAddress::of(group, site)?).await.ok()?;
+            // A target that is a master now has either taken over or restarted since the takeover was asked for.
+            let asked = group.run()?.dragonfly.as_ref()?.takeover.as_ref()?.intent_time;
+            let is_same_process = seen
+                .uptime
+                .is_some_and(|uptime| uptime > self.ctx.ctx.clock.now().since(asked));
+            let is_source = history.is_some() && seen.replication_id.as_ref() == history;
+            (seen.is_master() && (is_source || is_same_process)).then_some(())
+        };
+        let answers: FuturesUnordered<_> = [&command.source, &command.target]
+            .into_iter()
+            .map(has_sessions)
+            .collect();
+        let is_intact = answers.any(|answer| ready(answer.is_some()));
+        if timeout(&self.ctx.ctx.clock, INTACT_WITHIN, is_intact).await == Some(true) {
+            left_behind(Reason::DragonflyPromotionFailed, detail)
+        } else {
+            failed(Reason::DragonflyPromotionFailed, detail)
+        }
     }
 
     async fn label(&self, group: &Group, site: &SiteName, role: CacheSiteRole, traffic: bool) {
@@ -303,6 +342,7 @@ fn too_late(why: &str) -> Fact {
         reason: Reason::DragonflyPromotionFailed,
         detail: why.to_owned(),
         deferred: true,
+        data_intact: true,
     })
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::cache_topology::{CacheAction, CacheLook, CacheLooks, CachePlan, CacheTopology};
+use bloodraven_failover::cache_topology::{CacheAction, CachePlan, CacheTopology, is_attached};
 use bloodraven_failover::claim::{self, Claim};
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheLabels, CachePublication, Clock, Database, GroupStore};
 use bloodraven_types::cache::{CachePromotionResult, DragonflyStatus};
@@ -15,6 +15,7 @@ use bloodraven_types::{EventReason, Group, SiteName};
 use tokio::sync::watch;
 
 use super::CacheContext;
+use super::looks::{MasterPods, add_pod, compare_restarted, look_at};
 use super::promotion::promote;
 use crate::common::watched_groups::GroupNews;
 
@@ -32,6 +33,10 @@ pub struct PassReport {
     pub promoted: Option<(SiteName, CachePromotionResult)>,
     /// A cache that was attached.
     pub attached: Option<SiteName>,
+    /// Whether a master has failed in a way that may have lost sessions.
+    pub lost_sessions: bool,
+    /// Whether the next pass is due at once, because this one has changed a role or rested on an outdated group.
+    pub is_unfinished: bool,
     /// What did not work; the next pass looks again.
     pub errors: Vec<String>,
 }
@@ -41,6 +46,7 @@ pub struct PassReport {
 pub struct CacheReconciler {
     topology: CacheTopology,
     written: Option<DragonflyStatus>,
+    pods: Option<MasterPods>,
     /// The labels as they were set last, and until when they need no look, monotonic.
     labelled: Option<(BTreeMap<SiteName, CacheLabels>, Duration)>,
 }
@@ -72,7 +78,19 @@ pub async fn look_after<K: Cache, L: CachePublication, D: Database, S: GroupStor
             password_due = now + PASSWORD_EVERY;
             read_password(Arc::clone(&group)).await;
         }
-        report(&group, &Box::pin(reconciler.tend(&ctx, &group)).await);
+        let mut tended = Box::pin(reconciler.tend(&ctx, &group)).await;
+        report(&group, &tended);
+        // Clients have no cache between a promotion and the pass that labels the new master.
+        for _ in 0..=group.spec.sites.len() {
+            if !tended.is_unfinished {
+                break;
+            }
+            let Ok(group) = ctx.ctx.store.get(&group.key).await else {
+                break;
+            };
+            tended = Box::pin(reconciler.tend(&ctx, &group)).await;
+            report(&group, &tended);
+        }
         ctx.ctx.clock.sleep(group.spec.poll_interval.get()).await;
     }
 }
@@ -85,30 +103,100 @@ impl CacheReconciler {
         group: &Group,
     ) -> PassReport {
         let mut tended = PassReport::default();
-        let looks = looks(ctx, group).await;
-        let plan = self.topology.look(group, &looks, ctx.ctx.clock.now());
-        for (reason, message) in &plan.events {
-            ctx.ctx.store.emit(group, *reason, message).await;
+        let mut looks = look_at(ctx, &CacheAddress::all(group)).await;
+        add_pod(ctx, group, &mut looks, &mut self.pods).await;
+        let compared = compare_restarted(ctx, group, &mut looks).await;
+        tended.errors.extend(compared.err().map(|error| error.to_string()));
+        let mut topology = self.topology.clone();
+        let plan = topology.look(group, &looks, ctx.ctx.clock.now());
+        if plan.labels.is_none() {
+            self.labelled = None;
         }
-        self.label(ctx, group, &plan, &mut tended).await;
+        if self.is_idle(group, &plan, ctx.ctx.clock.monotonic()) {
+            self.topology = topology;
+            return tended;
+        }
+        // A whole planned failover may have passed since the group was read. Behind the gate no takeover can follow this read (PF-DFY-06).
+        let _passed = ctx.gate.pass(&group.key).await;
+        match ctx.ctx.store.get(&group.key).await {
+            Ok(current) if is_decided_alike(&current, group) => {
+                self.topology = topology;
+                self.apply(ctx, &current, plan, &mut tended).await;
+            }
+            Ok(_) => tended.is_unfinished = true,
+            Err(error) => tended.errors.push(error.to_string()),
+        }
+        tended
+    }
+
+    /// Whether the plan changes nothing.
+    fn is_idle(&self, group: &Group, plan: &CachePlan, now: Duration) -> bool {
+        let are_labels_due = labels(plan).is_some_and(|labels| self.are_labels_due(&labels, now));
+        plan.action.is_none()
+            && plan.events.is_empty()
+            && plan.cut.is_empty()
+            && !are_labels_due
+            && !self.is_write_due(group, &plan.status)
+    }
+
+    fn are_labels_due(&self, labels: &BTreeMap<SiteName, CacheLabels>, now: Duration) -> bool {
+        self.labelled
+            .as_ref()
+            .is_none_or(|(last, until)| last != labels || now >= *until)
+    }
+
+    /// Nothing is written beside a run: each write would make the status writer's next one a conflict.
+    fn is_write_due(&self, group: &Group, status: &DragonflyStatus) -> bool {
+        let known = group.status.dragonfly.as_deref();
+        let same = known == Some(status) || (self.written.as_ref() == Some(status) && known.is_some());
+        !same && !matches!(claim::holder(group), Claim::Planned { .. })
+    }
+
+    async fn apply<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+        &mut self,
+        ctx: &CacheContext<K, L, D, S, C>,
+        group: &Group,
+        plan: CachePlan,
+        tended: &mut PassReport,
+    ) {
+        let store = &ctx.ctx.store;
+        for (reason, message) in &plan.events {
+            store.emit(group, *reason, message).await;
+        }
+        tended.lost_sessions = plan.lost_sessions;
+        self.label(ctx, group, &plan, tended).await;
+        for address in plan.cut.iter().filter_map(|site| CacheAddress::of(group, site)) {
+            let cut = ctx.cache.cut_clients(&address).await;
+            tended.errors.extend(cut.err().map(|error| error.to_string()));
+        }
         let promotes = matches!(
             plan.action,
             Some(CacheAction::TakeOver { .. } | CacheAction::Lead { .. })
         );
-        if !promotes {
-            self.write(ctx, group, &plan.status, &mut tended).await;
-        }
-        for site in &plan.cut {
-            if let Some(address) = CacheAddress::of(group, site) {
-                let cut = ctx.cache.cut_clients(&address).await;
-                tended.errors.extend(cut.err().map(|error| error.to_string()));
+        if !promotes && self.is_write_due(group, &plan.status) {
+            match store.write_dragonfly(&group.key, &group.uid, &plan.status).await {
+                Ok(()) => self.written = Some(plan.status.clone()),
+                Err(error) => return tended.errors.push(error.to_string()),
             }
         }
-        // A role moves only when the Service no longer leads to the old master: its label is part of its fence.
-        if let Some(action) = plan.action.filter(|_| !promotes || self.labelled.is_some()) {
-            self.act(ctx, group, plan.status, action, &mut tended).await;
+        match plan.action {
+            Some(CacheAction::Follow { site, master }) => {
+                let Some((replica, master)) = CacheAddress::of(group, &site).zip(CacheAddress::of(group, &master))
+                else {
+                    return;
+                };
+                match attach(ctx, group, &replica, &master).await {
+                    Ok(()) => (tended.attached, tended.is_unfinished) = (Some(site), true),
+                    Err(error) => tended.errors.push(error.to_string()),
+                }
+            }
+            // A role moves only when the Service no longer leads to the old master: its label is part of its fence.
+            Some(action) if self.labelled.is_some() => {
+                self.written = promote(ctx, group, plan.status, action, tended).await;
+                tended.is_unfinished = true;
+            }
+            Some(_) | None => {}
         }
-        tended
     }
 
     /// Labels follow the plan. While a run owns the group they are its own.
@@ -119,28 +207,10 @@ impl CacheReconciler {
         plan: &CachePlan,
         tended: &mut PassReport,
     ) {
-        let Some(wanted) = &plan.labels else {
-            self.labelled = None;
+        let now = ctx.ctx.clock.monotonic();
+        let Some(labels) = labels(plan).filter(|labels| self.are_labels_due(labels, now)) else {
             return;
         };
-        let labels: BTreeMap<SiteName, CacheLabels> = wanted
-            .iter()
-            .map(|(site, (role, traffic))| {
-                let labels = CacheLabels {
-                    role: *role,
-                    traffic: *traffic,
-                };
-                (site.clone(), labels)
-            })
-            .collect();
-        let now = ctx.ctx.clock.monotonic();
-        let fresh = self
-            .labelled
-            .as_ref()
-            .is_some_and(|(last, until)| *last == labels && now < *until);
-        if fresh {
-            return;
-        }
         match ctx.labels.set_cache_labels(group, &labels).await {
             Ok(changed) => {
                 let rest = if changed > 0 { LOOK_AGAIN } else { RELABEL };
@@ -152,97 +222,52 @@ impl CacheReconciler {
             }
         }
     }
-
-    /// Writes what was seen, when it is not what the object says. Nothing is written beside a run: each write would make the status
-    /// writer's next one a conflict.
-    async fn write<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-        &mut self,
-        ctx: &CacheContext<K, L, D, S, C>,
-        group: &Group,
-        status: &DragonflyStatus,
-        tended: &mut PassReport,
-    ) {
-        let known = group.status.dragonfly.as_deref();
-        let same = known == Some(status) || (self.written.as_ref() == Some(status) && known.is_some());
-        if same || matches!(claim::holder(group), Claim::Planned { .. }) {
-            return;
-        }
-        match ctx.ctx.store.write_dragonfly(&group.key, &group.uid, status).await {
-            Ok(()) => self.written = Some(status.clone()),
-            Err(error) => tended.errors.push(error.to_string()),
-        }
-    }
-
-    async fn act<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-        &mut self,
-        ctx: &CacheContext<K, L, D, S, C>,
-        seen: &Group,
-        status: DragonflyStatus,
-        action: CacheAction,
-        tended: &mut PassReport,
-    ) {
-        let _passed = ctx.gate.pass(&seen.key).await;
-        // What was decided on may be over by now: the claim is read again, uncached, behind the gate (PF-DFY-06).
-        let group = match ctx.ctx.store.get(&seen.key).await {
-            Ok(group) => group,
-            Err(error) => return tended.errors.push(error.to_string()),
-        };
-        let promotion = |group: &Group| group.status.dragonfly.as_ref().map(|status| status.promotion.clone());
-        if group.uid != seen.uid
-            || claim::holder(&group) != Claim::Free
-            || group.status.active_site != seen.status.active_site
-            || promotion(&group) != promotion(seen)
-        {
-            return;
-        }
-        match action {
-            CacheAction::Follow { site, master } => attach(ctx, &group, &site, &master, tended).await,
-            CacheAction::TakeOver { .. } | CacheAction::Lead { .. } => {
-                if let Some(done) = promote(ctx, &group, status, action, tended).await {
-                    self.written = Some(done);
-                }
-            }
-        }
-    }
 }
 
-async fn looks<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
-    group: &Group,
-) -> CacheLooks {
-    let addresses = CacheAddress::all(group);
-    let looks = addresses.iter().map(|address| async {
-        let look = match ctx.cache.observe(address).await {
-            Ok(seen) => CacheLook::Seen(seen),
-            Err(CacheError::Gone { .. }) => CacheLook::Gone,
-            Err(CacheError::Loading { .. }) => CacheLook::Loading,
-            Err(error @ CacheError::Silent { .. }) => CacheLook::Silent(error.to_string()),
-            Err(error @ (CacheError::Refused { .. } | CacheError::Malformed { .. })) => {
-                CacheLook::Refused(error.to_string())
-            }
-        };
-        (address.site.clone(), look)
-    });
-    futures::future::join_all(looks).await.into_iter().collect()
+fn labels(plan: &CachePlan) -> Option<BTreeMap<SiteName, CacheLabels>> {
+    let labels = plan.labels.as_ref()?.iter();
+    Some(
+        labels
+            .map(|(site, &(role, traffic))| (site.clone(), CacheLabels { role, traffic }))
+            .collect(),
+    )
 }
 
-async fn attach<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+/// Whether two versions of the group agree in everything that a plan rests on.
+fn is_decided_alike(one: &Group, other: &Group) -> bool {
+    one.uid == other.uid
+        && one.spec == other.spec
+        && one.epoch() == other.epoch()
+        && claim::holder(one) == claim::holder(other)
+        && one.status.active_site == other.status.active_site
+        && one.status.dragonfly == other.status.dragonfly
+}
+
+/// Makes a cache a replica of the master, unless it has become one since it was read. The caller holds the gate.
+pub(super) async fn attach<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     group: &Group,
-    site: &SiteName,
-    master: &SiteName,
-    tended: &mut PassReport,
-) {
-    let (Some(replica), Some(leading)) = (CacheAddress::of(group, site), CacheAddress::of(group, master)) else {
-        return;
-    };
-    match ctx.cache.follow(&replica, &leading).await {
-        Ok(()) => {
-            let message = format!("the cache of \"{site}\" was made a replica of that of \"{master}\"");
-            let reason = EventReason::DragonflyOldSiteReconfigured;
-            ctx.ctx.store.emit(group, reason, &message).await;
-            tended.attached = Some(site.clone());
-        }
-        Err(error) => tended.errors.push(error.to_string()),
+    replica: &CacheAddress,
+    master: &CacheAddress,
+) -> Result<(), CacheError> {
+    let seen = ctx.cache.observe(replica).await?;
+    if is_attached(group, &seen, &master.site) {
+        return Ok(());
     }
+    // Before, since a Dragonfly refuses CLIENT KILL while it loads the master's data.
+    if seen.is_master()
+        && let Err(error) = ctx.cache.cut_clients(replica).await
+    {
+        tracing::warn!(group = %group.key, %error, "cannot disconnect the clients of a former master");
+    }
+    ctx.cache.follow(replica, master).await?;
+    let message = format!(
+        "the cache of \"{}\" was made a replica of that of \"{}\"",
+        replica.site, master.site
+    );
+    ctx.ctx
+        .store
+        .emit(group, EventReason::DragonflyOldSiteReconfigured, &message)
+        .await;
+    Ok(())
 }

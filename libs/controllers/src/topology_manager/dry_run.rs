@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_failover::judge::{self, Answers, Grant};
 use bloodraven_failover::{planned, preflight as judgement};
-use bloodraven_ports::{Clock, Database, GroupStore, Sidecars};
+use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars};
 use bloodraven_types::annotation::{DryRunRequest, PlannedFailoverRequest};
 use bloodraven_types::preflight::{DryRun, Finding, Rights};
 use bloodraven_types::words::Check;
@@ -14,12 +14,13 @@ use crate::common::admissions::Admissions;
 use crate::common::lease;
 use crate::common::probe;
 use crate::common::step_context::StepContext;
+use crate::topology_manager::cache_check;
 use crate::topology_manager::preflight::{self, Following, PreflightRequest};
 
 /// Asks every gate, and says all that was found. `rights` is what the programs said of theirs.
-pub async fn dry_run<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
+pub async fn dry_run<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     ctx: &StepContext<D, S, C>,
-    sidecars: &P,
+    (bus, sidecars): (&B, &P),
     group: &Group,
     asked: &DryRunRequest,
     rights: &Rights,
@@ -61,6 +62,7 @@ pub async fn dry_run<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
         let limit = group.spec.planned_failover.max_lag_at_fence;
         following = follow(ctx, group, (source, target), limit.get()).await;
         findings.extend(too_far_behind(group, (source, target), &following));
+        findings.extend(cache_check::finding(bus, group, (source, target)).await);
     }
     judgement::sort(&mut findings);
     DryRun {

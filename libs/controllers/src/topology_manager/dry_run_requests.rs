@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_ports::{Clock, Database, GroupStore, Sidecars, StoreError};
+use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars, StoreError};
 use bloodraven_types::annotation::{DRY_RUN, DryRunRequest, told};
 use bloodraven_types::preflight::{DryRun, Finding, Rights};
 use bloodraven_types::words::Check;
@@ -21,6 +21,9 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// What only dry runs need of the bus and the API server.
 pub trait DryRunClient: Send + Sync {
+    /// The bus on which the cache is asked about.
+    fn bus(&self) -> &impl Bus;
+
     /// What the programs that a run of the group needs say of their rights.
     fn rights(&self, group: &Group) -> impl Future<Output = Rights> + Send;
 
@@ -67,7 +70,7 @@ async fn written<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
     let answer = match DryRunRequest::parse(value) {
         Ok(request) => {
             let rights = client.rights(group).await;
-            dry_run::dry_run(ctx, sidecars, group, &request, &rights).await
+            dry_run::dry_run(ctx, (client.bus(), sidecars), group, &request, &rights).await
         }
         Err(error) => DryRun {
             request: String::new(),

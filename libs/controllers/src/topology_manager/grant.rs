@@ -16,6 +16,7 @@ use bloodraven_types::{Group, Timestamp, WaitReason};
 use crate::common::lease;
 use crate::common::probe;
 use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext};
+use crate::topology_manager::cache_check::{self, NotGranted};
 use crate::topology_manager::preflight::{self, PreflightRequest};
 
 /// The programs that a run needs once its source is fenced.
@@ -68,7 +69,8 @@ pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sideca
             }
             // The command that has followed says what is waited for: two that tell of different things would replace each other for ever.
             Err(_) if is_left() => return Err(Refused::Cancelled),
-            Err(waiting) => {
+            Err(NotGranted::Refused(refused)) => return Ok(Fact::Refused(refused)),
+            Err(NotGranted::Waiting(waiting)) => {
                 if told.as_ref().is_none_or(|told| waits::is_news(told, &waiting)) {
                     if let Err(error) = bus.tell(&given.about, Fact::Waiting(waiting.clone())).await {
                         tracing::debug!(%error, "the wait was not told");
@@ -112,7 +114,7 @@ async fn look<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     ctx: &StepContext<D, S, C>,
     clients: (&B, &P),
     (given, group): (&GivenCommand<ProbeGrant>, &Group),
-) -> Result<Granted, Waiting> {
+) -> Result<Granted, NotGranted> {
     let run = given.about.run_id;
     let granted = match ready(ctx, clients, (given, group)).await {
         Ok(granted) => granted,
@@ -133,13 +135,14 @@ async fn look<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
         return Err(Waiting {
             reason: WaitReason::TargetNotReady,
             detail: preflight::never_complete(group, (&granted.source, target), following.purged),
-        });
+        }
+        .into());
     }
     // A target that takes longer than is left to show that it comes no nearer has had its time.
     let is_last = |by: Duration| ctx.clock.now().after(by) >= given.command.deadline;
     match following.behind {
         Some(behind) if behind.by <= limit.get() && (behind.is_settled || is_last(behind.by)) => {
-            still_granted(ctx, (given, group), granted).await
+            Ok(still_granted(ctx, (given, group), granted).await?)
         }
         Some(_) | None => Err(Waiting {
             reason: WaitReason::TargetLagging,
@@ -148,7 +151,7 @@ async fn look<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
                  (maxLagAtFence)",
                 granted.source
             ),
-        }),
+        }.into()),
     }
 }
 
@@ -178,12 +181,12 @@ async fn ready<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     ctx: &StepContext<D, S, C>,
     (bus, sidecars): (&B, &P),
     (given, group): (&GivenCommand<ProbeGrant>, &Group),
-) -> Result<Granted, Waiting> {
+) -> Result<Granted, NotGranted> {
     let ProbeGrant { target, .. } = &given.command;
     let answers = probe::sites(ctx, group, &[]).await;
     let granted = match judge::grant(group, target, &answers) {
         Grant::Granted(granted) => granted,
-        Grant::Waiting(waiting) => return Err(waiting),
+        Grant::Waiting(waiting) => return Err(waiting.into()),
     };
     if let Some(site) = group.site(target)
         && let Some(detail) = lease::not_ready(ctx, sidecars, group, site).await
@@ -191,11 +194,18 @@ async fn ready<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
         return Err(Waiting {
             reason: WaitReason::TargetNotReady,
             detail,
-        });
+        }
+        .into());
     }
     if let Some(waiting) = unfit_program(&ctx.clock, bus, group).await {
-        return Err(waiting);
+        return Err(waiting.into());
     }
+    // Before the servers are checked, since that may end sessions on the source for a run that the cache refuses.
+    let cache_skip_reason = cache_check::admit((ctx, bus), (given, group), &granted.source).await?;
+    let granted = Granted {
+        cache_skip_reason,
+        ..granted
+    };
     let asking = PreflightRequest {
         run: given.about.run_id,
         grace: given.command.fence_grace.get(),
@@ -206,7 +216,10 @@ async fn ready<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
         reason: WaitReason::PeerUnreadable,
         detail,
     })?;
-    judgement::waiting(&findings).map_or_else(|| Ok(judgement::qualified(granted, &findings)), Err)
+    judgement::waiting(&findings).map_or_else(
+        || Ok(judgement::qualified(granted, &findings)),
+        |waiting| Err(waiting.into()),
+    )
 }
 
 /// A program that carries out the run's later steps and gives no sign of life: without it the run could not go on, and the source would be

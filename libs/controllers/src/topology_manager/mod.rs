@@ -1,6 +1,7 @@
 //! The topology manager: answers for claims, ends the lease of a lost primary, keeps followers at the primary, and repairs.
 
 mod ackers;
+mod cache_check;
 mod commands;
 pub mod converge;
 pub mod dry_run;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use bloodraven_controllers::CancelFlag;
 use bloodraven_controllers::common::commands::Work as _;
 use bloodraven_controllers::dragonfly_promoter::{CacheContext, CacheReconciler, DragonflyPromoter};
-use bloodraven_ports::{CacheLabels, CachePublication, PublicationError};
+use bloodraven_ports::{CacheLabels, CachePod, CachePublication, PublicationError};
 use bloodraven_sim::cache::{CacheAnswers, SimCacheServer, SimCaches, TakeoverFault};
 use bloodraven_sim::clock::SimClock;
 use bloodraven_sim::database::SimDatabase;
@@ -22,7 +22,7 @@ use bloodraven_types::record::{OffsetState, Sessions};
 use bloodraven_types::words::OnSyncTimeout::{self, Fail, Proceed};
 use bloodraven_types::{Fact, Group, Outcome, Phase, Reason, SiteName, Warning};
 
-use crate::common::{after_a_crash, ending, first_hand, silence, take_in, to_the_end};
+use crate::common::{after_a_crash, carry_out, ending, first_hand, silence, take_in, to_the_end};
 
 /// The labels of the caches' pods, of whose writes some are lost.
 #[derive(Clone)]
@@ -30,9 +30,17 @@ struct Labels {
     caches: SimCaches,
     /// How many of the next ones are.
     lost: Arc<AtomicU32>,
+    /// Whether every pod was deleted.
+    deleted: Arc<AtomicBool>,
 }
 
 impl CachePublication for Labels {
+    async fn cache_pods(&self, group: &Group, site: &SiteName) -> Result<Vec<CachePod>, PublicationError> {
+        if self.deleted.load(Ordering::Relaxed) {
+            return Ok(Vec::new());
+        }
+        self.caches.cache_pods(group, site).await
+    }
     async fn set_cache_labels(
         &self,
         group: &Group,
@@ -63,6 +71,7 @@ impl Scene {
         let labels = Labels {
             caches: caches.clone(),
             lost: Arc::default(),
+            deleted: Arc::default(),
         };
         Self { world, caches, labels }
     }
@@ -137,7 +146,7 @@ impl Scene {
 }
 
 /// A takeover is finished only on an answer that its own process heard: ended at any of its awaits, another process asks for nothing and
-/// says that it failed. Sessions that count as lost have their traffic label put back, and those that count as preserved are all there.
+/// says that it failed. The source then gets its traffic label back, and no session is reported as lost.
 /// spec: PF-DFY-03, PF-DFY-04, PF-DFY-06, PF-DFY-08; report: B64, B65
 #[test]
 fn a_takeover_survives_every_crash() {
@@ -151,8 +160,11 @@ fn a_takeover_survives_every_crash() {
         }
         assert_eq!(matches!(fact, Fact::CacheTakenOver(_)), is_over, "{awaits}: {fact:?}");
         let run = take_in(&scene.world, fact).run().unwrap().clone();
-        let expected = if is_over { Sessions::Preserved } else { Sessions::Lost };
-        assert_eq!(run.dragonfly.unwrap().sessions, Some(expected), "{awaits}");
+        assert_eq!(
+            run.dragonfly.unwrap().sessions,
+            is_over.then_some(Sessions::Preserved),
+            "{awaits}"
+        );
         assert_eq!(scene.caches.violations(), Vec::<String>::new(), "{awaits}");
         assert!(scene.asked() <= 1, "{awaits}");
         let caches = scene.caches.state();
@@ -194,6 +206,105 @@ fn the_offset_is_captured_and_waited_for() {
     }
     let run = scene.world.group().run().unwrap().clone();
     assert_eq!(run.rollback.unwrap().reason, Reason::DragonflySyncTimeout);
+}
+
+/// Whatever happens to a cache after admission, MySQL waits for it for at most two seconds. spec: PF-DFY-01, PF-DFY-03
+#[test]
+fn a_sick_cache_adds_two_seconds_at_most() {
+    type Trouble = fn(&Scene);
+    let troubles: [Trouble; 7] = [
+        |scene| scene.change(TARGET, |server| server.answers = CacheAnswers::Gone),
+        |scene| scene.change(TARGET, |server| server.answers = CacheAnswers::No),
+        |scene| scene.change(SOURCE, |server| server.answers = CacheAnswers::Gone),
+        |scene| scene.change(SOURCE, |server| server.answers = CacheAnswers::No),
+        |scene| scene.change(TARGET, |server| server.offset = 3),
+        |scene| scene.caches.state().takeover = Some(TakeoverFault::Never),
+        |scene| scene.caches.state().takeover = Some(TakeoverFault::Late(Duration::from_secs(20))),
+    ];
+    for (number, trouble) in troubles.into_iter().enumerate() {
+        for steps_before in [0, 1] {
+            let scene = Scene::new(Proceed);
+            scene.world.bring_to(Phase::WaitingForDragonflySync);
+            let (promoter, began) = (scene.promoter(), scene.world.wall_clock());
+            for step in 0.. {
+                if step == steps_before {
+                    trouble(&scene);
+                }
+                if take_in(&scene.world, scene.carry_out(&promoter)).run().unwrap().phase == Phase::Promoting {
+                    break;
+                }
+            }
+            let added = scene.world.wall_clock().since(began);
+            assert!(
+                added <= Duration::from_secs(2),
+                "trouble {number} after {steps_before} steps: {added:?}"
+            );
+        }
+    }
+}
+
+/// A target that keeps making progress is waited for, well beyond the time in which a stalled one is given up. spec: PF-DFY-01
+#[test]
+fn a_target_that_makes_progress_is_waited_for() {
+    let scene = Scene::new(Fail);
+    scene.world.bring_to(Phase::WaitingForDragonflySync);
+    scene.change(TARGET, |server| server.offset = 0);
+    let promoter = scene.promoter();
+    take_in(&scene.world, scene.carry_out(&promoter));
+    let applying = async {
+        for _ in 0..10 {
+            scene.world.time.sleep(Duration::from_millis(700)).await;
+            scene.change(TARGET, |server| server.offset += 1);
+        }
+    };
+    let waiting = promoter.carry_out(first_hand(&scene.world), CancelFlag::default());
+    let (fact, ()) = scene.world.run(async { futures::join!(waiting, applying) }).unwrap();
+    assert_eq!(fact.unwrap().name(), "cache-synced");
+}
+
+/// Admission attaches a detached target and reconnects a stalled one; a dead one is refused or skipped by the policy. spec: X-CCH-02
+#[test]
+fn admission_repairs_the_cache() {
+    type Trouble = fn(&mut SimCacheServer);
+    let detached: Trouble = |server| (server.follows, server.history, server.offset) = (None, 7, 0);
+    let stalled: Trouble = |server| server.offset = 3;
+    let dead: Trouble = |server| server.answers = CacheAnswers::Gone;
+    for (trouble, policy, expected) in [
+        (detached, Fail, Some(false)),
+        (stalled, Fail, Some(false)),
+        (dead, Proceed, Some(true)),
+        (dead, Fail, None),
+    ] {
+        let scene = Scene::new(policy);
+        scene.tend(2);
+        scene.caches.state().promoter = Some(Default::default());
+        scene.world.bring_to(Phase::Admitting);
+        scene.change(TARGET, trouble);
+        let is_skipped = match carry_out(&scene.world) {
+            Fact::Granted(granted) => Some(granted.cache_skip_reason.is_some()),
+            Fact::Refused(_) => None,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(is_skipped, expected);
+        let caches = scene.caches.state();
+        assert_eq!(caches.servers[&SiteName::new(TARGET)].offset, caches.acknowledged);
+    }
+}
+
+/// A master that does not answer is replaced once its pod is deleted, and not before. report: B65
+#[test]
+fn a_deleted_pod_is_gone() {
+    let scene = Scene::new(Proceed);
+    scene.tend(2);
+    scene.change(SOURCE, |server| server.answers = CacheAnswers::No);
+    for (is_deleted, master) in [(false, SOURCE), (true, TARGET)] {
+        scene.labels.deleted.store(is_deleted, Ordering::Relaxed);
+        scene.tend(5);
+        assert_eq!(
+            scene.world.group().status.dragonfly.unwrap().active_site,
+            Some(SiteName::new(master))
+        );
+    }
 }
 
 /// A cache that is a master already, or a source that is none, is not taken over. Nor is a master that was started anew since its offset
@@ -244,7 +355,7 @@ fn the_copy_of_the_command_does_not_matter_to_the_process_that_synchronised() {
 /// move behind its back. spec: PF-DFY-07
 #[test]
 fn no_takeover_is_begun_that_cannot_end_in_time() {
-    for (seconds, begun) in [(38, true), (41, false)] {
+    for (seconds, begun) in [(67, true), (70, false)] {
         let (scene, promoter) = Scene::about_to_take_over();
         scene.wait(seconds);
         let fact = scene.carry_out(&promoter);

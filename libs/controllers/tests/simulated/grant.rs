@@ -548,7 +548,9 @@ fn a_dry_run_finds_what_a_request_would_wait_for() {
         let world = setting.build();
         let (ctx, group) = (world.step_context(), world.group());
         let (sidecars, rights) = (world.sidecars(), Rights::new());
-        let answer = world.run(dry_run(&ctx, &sidecars, &group, &asked, &rights)).unwrap();
+        let answer = world
+            .run(dry_run(&ctx, (&world.bus(), &sidecars), &group, &asked, &rights))
+            .unwrap();
         let mut findings = answer.findings.iter();
         let named = findings.any(|finding| finding.detail.starts_with("TargetNotReady"));
         assert_eq!((answer.would_start(), named), (!waits, waits), "{answer:?}");

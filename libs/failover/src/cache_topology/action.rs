@@ -1,309 +1,171 @@
-//! The one thing that is done about the caches after a look.
+//! The one action that follows from a look at the caches.
 
 use std::time::Duration;
 
-use bloodraven_types::cache::{CacheObservation, CachePhase, DragonflyStatus};
-use bloodraven_types::{EventReason, Group, Outcome, SiteName, SiteRole, StepState, Timestamp};
+use bloodraven_types::cache::CachePhase;
+use bloodraven_types::{EventReason, SiteName};
 
-use super::absent;
-use super::holdings::{self, would_lose};
-use super::leader::{Leader, masters};
-use super::plan::{Anomaly, CacheAction, CacheLook, CacheLooks, CachePlan, CacheTopology, LeadCause, is_empty};
+use super::holdings::{self, best_replica, fullest_restarted};
+use super::leader::Leader;
+use super::plan::{Anomaly, CacheAction, CacheLook, CachePlan, CacheTopology, LeadCause, is_ready_replica};
 use super::roles::follows;
+use super::takeover::move_to_primary;
+use super::view::View;
+use super::warnings::{self, is_attachable};
 
-/// Decides, and puts what is going on into the plan.
-pub(super) fn decide(
-    topology: &mut CacheTopology,
-    group: &Group,
-    known: &DragonflyStatus,
-    looks: &CacheLooks,
-    leader: &Leader,
-    now: Timestamp,
-    plan: &mut CachePlan,
-) {
+/// How long a master may take to restart when all other caches have restarted too. Its data on disk is the most current.
+const RESTARTS_WITHIN: Duration = Duration::from_secs(60);
+
+/// Decides, and puts the phase and the action into the plan.
+pub(super) fn decide(topology: &mut CacheTopology, view: &View<'_>, leader: &Leader, plan: &mut CachePlan) {
+    plan.status.phase = CachePhase::Degraded;
     match leader {
-        Leader::Serving { site, replication_id } => {
-            topology.ended(Anomaly::MasterAway, site);
+        Leader::Serving { site, .. } => {
+            topology
+                .counts
+                .retain(|(anomaly, _), _| *anomaly != Anomaly::MasterAway);
             topology.settled(EventReason::DragonflyPromotionDeferred, site);
             plan.status.message.clear();
-            if let Some(action) = move_to_primary(topology, group, known, looks, site, plan) {
+            plan.action = move_to_primary(topology, view, site, plan);
+            if plan.action.is_some() {
                 plan.status.phase = CachePhase::Promoting;
-                plan.action = Some(action);
-                return;
+            } else {
+                attach(topology, view, site, plan);
+                warnings::not_rejoined(topology, view, site, plan);
             }
-            attach(topology, group, looks, site, replication_id.as_ref(), plan);
-            absent::tell(topology, group, looks, site, plan);
         }
-        Leader::Away { site } => without_master(topology, group, known, looks, site, now, plan),
-        Leader::Rewound { site, by } => {
-            plan.status.phase = CachePhase::Promoting;
-            plan.status.message = format!(
-                "the cache of \"{site}\" came back with less than that of \"{by}\" has, which is made the master"
-            );
-            plan.action = Some(CacheAction::Lead {
-                source: Some(site.clone()),
-                target: by.clone(),
-                cause: LeadCause::Rewound,
-            });
-        }
-        Leader::Headless { before } => headless(topology, group, known, looks, before.as_ref(), plan),
-        Leader::Unknown(why) => {
-            plan.status.phase = CachePhase::Degraded;
-            (*why).clone_into(&mut plan.status.message);
-        }
+        Leader::Away { site } => without_master(topology, view, site, plan),
+        Leader::Rewound { site, by } => promote(Some(site), by, LeadCause::Rewound, plan),
+        Leader::Headless { before } => headless(topology, view, before.as_ref(), plan),
+        Leader::Unknown(why) => (*why).clone_into(&mut plan.status.message),
     }
 }
 
-/// Caches that follow one another, or a server that is gone: none of them ever becomes a master by itself.
-fn headless(
-    topology: &mut CacheTopology,
-    group: &Group,
-    known: &DragonflyStatus,
-    looks: &CacheLooks,
-    before: Option<&SiteName>,
-    plan: &mut CachePlan,
-) {
-    plan.status.phase = CachePhase::Degraded;
+fn promote(source: Option<&SiteName>, target: &SiteName, cause: LeadCause, plan: &mut CachePlan) {
+    plan.status.phase = CachePhase::Promoting;
+    plan.status.message = format!(
+        "the cache of \"{target}\" is made the master, since {}",
+        cause.describe()
+    );
+    plan.action = Some(CacheAction::Lead {
+        source: source.filter(|source| *source != target).cloned(),
+        target: target.clone(),
+        cause,
+    });
+}
+
+/// Caches that replicate from one another, or from a server that is gone: none of them becomes a master by itself.
+fn headless(topology: &mut CacheTopology, view: &View<'_>, before: Option<&SiteName>, plan: &mut CachePlan) {
     "every cache answers and none of them is a master".clone_into(&mut plan.status.message);
-    let Some(replicas) = holdings::headless(group, known, looks) else {
+    let Some(replicas) = holdings::headless(view) else {
         return;
     };
     let Some(named) = before.or_else(|| replicas.first().map(|(site, _)| *site)) else {
         return;
     };
-    if topology.lasted(Anomaly::MasterAway, named) < group.spec.failure_threshold {
+    if topology.lasted(Anomaly::MasterAway, named) < view.group.spec.failure_threshold {
         return;
     }
-    let Some(target) = holdings::fullest(group, known, &replicas) else {
-        plan.status.message = "no cache is a master, and none that may lead holds all that the others do; a human must say which one counts"
-            .to_owned();
-        let message = plan.status.message.clone();
-        topology.tell_once(EventReason::DragonflyPromotionDeferred, named, message, plan);
-        return;
-    };
-    plan.status.phase = CachePhase::Promoting;
-    plan.status.message =
-        format!("the cache of \"{target}\" is made the master, since none is one and it has the most complete data");
-    plan.action = Some(CacheAction::Lead {
-        source: before.filter(|before| **before != target).cloned(),
-        target,
-        cause: LeadCause::NoMaster,
-    });
-}
-
-/// After a MySQL emergency the cache follows the primary, once the difference has lasted.
-fn move_to_primary(
-    topology: &mut CacheTopology,
-    group: &Group,
-    known: &DragonflyStatus,
-    looks: &CacheLooks,
-    leading: &SiteName,
-    plan: &mut CachePlan,
-) -> Option<CacheAction> {
-    let active = group.status.active_site.as_ref().filter(|active| *active != leading);
-    let Some(target) = active else {
-        topology.ended(Anomaly::Apart, leading);
-        return None;
-    };
-    let replica = match looks.get(target) {
-        Some(CacheLook::Seen(seen)) if is_ready_replica(seen) => seen,
-        Some(_) | None => return None,
-    };
-    if let Some(why) = stays(group, known, leading, target) {
-        plan.status.message = why;
-        return None;
+    match holdings::fullest(view, &replicas) {
+        Some(target) => promote(before, &target, LeadCause::NoMaster, plan),
+        None => {
+            let message = "no cache is a master, and none that may be promoted has the data of all others; choose one, and promote it with REPLICAOF NO ONE";
+            message.clone_into(&mut plan.status.message);
+            topology.tell_once(EventReason::DragonflyPromotionDeferred, named, message.to_owned(), plan);
+        }
     }
-    if topology.lasted(Anomaly::Apart, leading) < group.spec.failure_threshold {
-        return None;
-    }
-    topology.ended(Anomaly::Apart, leading);
-    plan.status.message = format!("the cache of \"{target}\" is to take over, since the primary is there");
-    Some(CacheAction::TakeOver {
-        source: leading.clone(),
-        target: target.clone(),
-        method: replica.engine.takeover_method(),
-        timeout_seconds: whole_seconds(group),
-    })
 }
 
-/// Why the cache stays where it is although the primary is elsewhere.
-fn stays(group: &Group, known: &DragonflyStatus, leading: &SiteName, target: &SiteName) -> Option<String> {
-    if let Some(run) = group.run()
-        && run.target_site == *target
-        && run.dragonfly.is_some()
-        && run
-            .result
-            .as_ref()
-            .is_some_and(|result| result.outcome == Outcome::Succeeded)
-    {
-        // One takeover a run: what it could not move is not asked for a second time (PF-DFY-04).
-        return Some(format!(
-            "the planned failover to \"{target}\" left the cache at \"{leading}\""
-        ));
-    }
-    let tried = known.promotion.as_ref()?;
-    let same = tried.target == *target && tried.source.as_ref() == Some(leading) && tried.state != StepState::Succeeded;
-    let since = group.status.last_failover.as_ref().map(|record| record.time);
-    let of_this_failover = since.is_none_or(|since| tried.intent_time >= since);
-    (same && of_this_failover).then(|| {
-        format!("the takeover from \"{leading}\" to \"{target}\" was asked for and is not confirmed; it is not asked for again")
-    })
-}
-
-fn whole_seconds(group: &Group) -> u64 {
-    let budget = group.spec.dragonfly.as_ref().map_or(Duration::from_secs(30), |cache| {
-        cache.planned_failover.max_sync_wait.get()
-    });
-    budget.as_secs() + u64::from(budget.subsec_nanos() > 0)
-}
-
-fn is_ready_replica(seen: &CacheObservation) -> bool {
-    seen.is_complete_replica() && seen.link().is_some_and(|link| link.up)
-}
-
-/// Caches that follow no master, another one, or one that has moved, are attached one by one. One with data of its own is left to an
-/// administrator.
-fn attach(
-    topology: &mut CacheTopology,
-    group: &Group,
-    looks: &CacheLooks,
-    leading: &SiteName,
-    history: Option<&String>,
-    plan: &mut CachePlan,
-) {
-    let mut wrong = Vec::new();
-    let former = plan.status.former_replication_id.clone();
-    let holds_more = |seen: &CacheObservation| match looks.get(leading) {
-        Some(CacheLook::Seen(master)) => would_lose(seen, master, former.as_ref()),
-        Some(_) | None => true,
-    };
-    for (site, look) in looks.iter().filter(|(site, _)| *site != leading) {
-        let CacheLook::Seen(seen) = look else {
-            wrong.push(site);
-            continue;
-        };
-        let detached = match seen.link() {
-            Some(link) => !follows(group, seen, leading, history) || (!link.up && !link.syncing),
-            None => is_empty(seen),
-        };
-        let attachable = detached && !holds_more(seen);
-        if !attachable {
+/// Attaches the caches that do not replicate from the master, one in each look.
+fn attach(topology: &mut CacheTopology, view: &View<'_>, master: &SiteName, plan: &mut CachePlan) {
+    let mut wrong = None;
+    for (site, look) in view.looks.iter().filter(|(site, _)| *site != master) {
+        let id = plan.status.master_replication_id.as_ref();
+        let following = look.report().filter(|seen| follows(view.group, seen, master, id));
+        if !following.is_some_and(|seen| is_ready_replica(seen)) {
+            wrong.get_or_insert(site);
+        }
+        let is_connected = following
+            .and_then(|seen| seen.link())
+            .is_some_and(|link| link.up || link.syncing);
+        if is_connected || !is_attachable(view, site, master, plan) {
             topology.ended(Anomaly::NotFollowing, site);
-            if detached || seen.is_master() || !is_ready_replica(seen) {
-                wrong.push(site);
-            }
             continue;
         }
-        // A link that has just broken comes back by itself: two looks are waited for.
-        if topology.lasted(Anomaly::NotFollowing, site) >= 2 && plan.action.is_none() {
-            topology.ended(Anomaly::NotFollowing, site);
+        // A link that has just broken is restored by the replica itself. An outdated cache has no reason to wait.
+        let is_outdated = following.is_none() && view.stale.contains_key(site);
+        if (topology.lasted(Anomaly::NotFollowing, site) >= 2 || is_outdated) && is_next(topology, site, plan) {
             plan.action = Some(CacheAction::Follow {
                 site: site.clone(),
-                master: leading.clone(),
+                master: master.clone(),
             });
         }
-        wrong.push(site);
     }
-    plan.status.phase = match (&plan.action, wrong.as_slice()) {
-        (Some(_), _) => CachePhase::ConfiguringReplication,
-        (None, []) => CachePhase::Ready,
-        (None, _) => CachePhase::Degraded,
+    plan.status.phase = match (&plan.action, wrong) {
+        (Some(CacheAction::Follow { site, .. }), _) => {
+            topology.ended(Anomaly::NotFollowing, site);
+            plan.status.message = format!("the cache of \"{site}\" is being attached to that of \"{master}\"");
+            CachePhase::ConfiguringReplication
+        }
+        (_, None) => CachePhase::Ready,
+        (_, Some(site)) => {
+            plan.status.message = format!("the cache of \"{site}\" does not follow that of \"{master}\"");
+            CachePhase::Degraded
+        }
     };
-    if let (CachePhase::Degraded, Some(site)) = (plan.status.phase, wrong.first()) {
-        plan.status.message = format!("the cache of \"{site}\" does not follow that of \"{leading}\"");
-    }
 }
 
-/// The leading cache does not serve. Whether another one may lead depends on what is known of it, not on how long it is silent.
-fn without_master(
-    topology: &mut CacheTopology,
-    group: &Group,
-    known: &DragonflyStatus,
-    looks: &CacheLooks,
-    away: &SiteName,
-    now: Timestamp,
-    plan: &mut CachePlan,
-) {
-    plan.status.phase = CachePhase::Degraded;
-    let look = looks.get(away);
+/// The cache that has waited longest goes first, so that one that cannot be attached does not block the others.
+fn is_next(topology: &CacheTopology, site: &SiteName, plan: &CachePlan) -> bool {
+    let Some(CacheAction::Follow { site: chosen, .. }) = &plan.action else {
+        return true;
+    };
+    let waited = |site: &SiteName| topology.counts.get(&(Anomaly::NotFollowing, site.clone()));
+    waited(site) > waited(chosen)
+}
+
+/// The master does not serve. Whether it may be replaced depends on what is known about it, not on how long it has been silent.
+fn without_master(topology: &mut CacheTopology, view: &View<'_>, away: &SiteName, plan: &mut CachePlan) {
+    let spec = &view.group.spec;
+    let look = view.looks.get(away);
     let cause = match look {
         Some(CacheLook::Gone) => Some(LeadCause::Gone),
-        Some(CacheLook::Silent(_)) if site_is_fenced(group, away, now) => Some(LeadCause::SiteFenced),
+        Some(CacheLook::Silent(_)) if site_is_fenced(view, away) => Some(LeadCause::SiteFenced),
         Some(CacheLook::Silent(_) | CacheLook::Seen(_) | CacheLook::Loading | CacheLook::Refused(_)) | None => None,
     };
     let lasted = topology.lasted(Anomaly::MasterAway, away);
     let Some(cause) = cause else {
-        plan.status.message = match look {
-            Some(CacheLook::Seen(seen)) if seen.is_master() => format!(
-                "the cache of \"{away}\" took over and is empty while others hold data; a human must say which one counts"
-            ),
-            Some(_) | None => {
-                format!("the cache of \"{away}\" does not serve and may live: no other one is made the master")
-            }
+        plan.status.message = if view.report(away).is_some_and(|seen| seen.is_master()) {
+            format!(
+                "the master at \"{away}\" is empty while other caches hold older data; choose one cache, and make the others its replicas with REPLICAOF"
+            )
+        } else {
+            format!(
+                "the cache of \"{away}\" does not serve and may still be running, so no other one is made the master"
+            )
         };
-        if lasted == group.spec.failure_threshold {
+        if lasted >= spec.failure_threshold {
             let message = plan.status.message.clone();
             topology.tell_once(EventReason::DragonflyPromotionDeferred, away, message, plan);
         }
         return;
     };
-    plan.status.message = format!("the cache of \"{away}\" is away");
-    if lasted < group.spec.failure_threshold {
+    plan.status.message = format!("the master at \"{away}\" is down");
+    if lasted < spec.failure_threshold {
         return;
     }
-    if !masters(looks).is_empty() {
-        plan.status.message =
-            format!("the cache of \"{away}\" is away and another one is a master; a human must decide");
-        return;
-    }
-    match candidate(group, known, looks, away) {
-        Some(target) => {
-            plan.status.phase = CachePhase::Promoting;
-            plan.status.message =
-                format!("the cache of \"{target}\" is made the master, since that of \"{away}\" is away");
-            plan.action = Some(CacheAction::Lead {
-                source: Some(away.clone()),
-                target,
-                cause,
-            });
-        }
-        None => plan.status.message = format!("the cache of \"{away}\" is away and no complete replica of it answers"),
+    let replica = best_replica(view, away).filter(|(site, _)| view.is_promotable(site));
+    let restarted = || fullest_restarted(view, away).filter(|_| spec.poll_interval.get() * lasted >= RESTARTS_WITHIN);
+    match replica.or_else(restarted) {
+        Some((target, _)) => promote(Some(away), target, cause, plan),
+        None => plan.status.message = format!("the master at \"{away}\" is down and no complete replica of it answers"),
     }
 }
 
-/// MySQL's role has left the site, by a failover that is on the record: its lease is over, and no client is led there.
-fn site_is_fenced(group: &Group, site: &SiteName, now: Timestamp) -> bool {
-    let moved = group.status.active_site.as_ref().is_some_and(|active| active != site);
-    let recorded = group
-        .status
-        .last_failover
-        .as_ref()
-        .is_some_and(|record| record.target != *site && record.time <= now);
-    moved && recorded
-}
-
-/// The replica with most of the old master's history; among equals that of the primary's site, then the first declared.
-fn candidate(group: &Group, known: &DragonflyStatus, looks: &CacheLooks, away: &SiteName) -> Option<SiteName> {
-    let of_history = |seen: &CacheObservation| {
-        known.master_replication_id.is_none() || seen.replication_id == known.master_replication_id
-    };
-    let promotable = group
-        .spec
-        .sites
-        .iter()
-        .filter(|site| site.role == SiteRole::PrimaryCandidate && site.name != *away);
-    let mut best: Option<((Option<u64>, bool), SiteName)> = None;
-    for site in promotable {
-        let Some(CacheLook::Seen(seen)) = looks.get(&site.name) else {
-            continue;
-        };
-        if !seen.is_complete_replica() || !of_history(seen) {
-            continue;
-        }
-        let rank = (seen.offset, group.status.active_site.as_ref() == Some(&site.name));
-        if best.as_ref().is_none_or(|(known, _)| rank > *known) {
-            best = Some((rank, site.name.clone()));
-        }
-    }
-    best.map(|(_, site)| site)
+/// Whether a recorded failover has moved MySQL's primary away from the site: its lease is over, and no client is sent there.
+fn site_is_fenced(view: &View<'_>, site: &SiteName) -> bool {
+    let status = &view.group.status;
+    let moved = status.active_site.as_ref().is_some_and(|active| active != site);
+    let failover = status.last_failover.as_ref();
+    moved && failover.is_some_and(|record| record.target != *site && record.time <= view.now)
 }

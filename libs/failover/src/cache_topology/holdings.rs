@@ -3,10 +3,52 @@
 //! A cache that is made a replica loses what it has. So it is asked for only where the other one has that too (X-CCH-01): because the two
 //! share a history, or because it holds at least as many keys.
 
-use bloodraven_types::cache::{CacheObservation, DragonflyStatus};
+use bloodraven_types::cache::{CacheObservation, CacheReport, StaleReason};
 use bloodraven_types::{Group, SiteName, SiteRole};
 
-use super::plan::{CacheLook, CacheLooks, is_empty};
+use super::plan::{CacheLook, is_empty};
+use super::view::View;
+
+/// Whether `one` has more than twice the keys of `other`. Two copies of one cache from different moments differ by less.
+pub(super) fn has_far_more(one: &CacheObservation, other: &CacheObservation) -> bool {
+    one.keys
+        .zip(other.keys)
+        .is_none_or(|(one, other)| one > other.saturating_mul(2))
+}
+
+/// The complete replica that has the most of the data of the recorded master at `master`. A promotable site is preferred to any other,
+/// and among equals the primary's site, then the first declared.
+pub(super) fn best_replica<'a>(view: &View<'a>, master: &SiteName) -> Option<(&'a SiteName, &'a CacheReport)> {
+    let (current, former) = (&view.known.master_replication_id, &view.known.former_replication_id);
+    let ranked = in_reverse_order(view, master).filter_map(|(site, seen)| {
+        let is_current = current.is_none() || seen.replication_id == *current;
+        // A master may fail before the replicas of its predecessor are attached to it.
+        let is_usable =
+            seen.is_complete_replica() && (is_current || (former.is_some() && seen.replication_id == *former));
+        let is_at_primary = view.group.status.active_site.as_ref() == Some(site);
+        let rank = (view.is_promotable(site), is_current, seen.offset, is_at_primary);
+        is_usable.then_some((rank, site, seen))
+    });
+    ranked
+        .max_by_key(|(rank, ..)| *rank)
+        .map(|(_, site, seen)| (site, seen))
+}
+
+/// Of the promotable replicas of `master` that have restarted as masters, the one with the most keys.
+pub(super) fn fullest_restarted<'a>(view: &View<'a>, master: &SiteName) -> Option<(&'a SiteName, &'a CacheReport)> {
+    let restarted = in_reverse_order(view, master).filter(|(site, seen)| {
+        seen.is_master() && view.is_promotable(site) && view.stale.get(site) == Some(&StaleReason::Restarted)
+    });
+    restarted.max_by_key(|(_, seen)| seen.keys)
+}
+
+/// The other caches that answered, the last declared first: of equal elements, `max_by_key` returns the last.
+fn in_reverse_order<'a>(view: &View<'a>, but: &SiteName) -> impl Iterator<Item = (&'a SiteName, &'a CacheReport)> {
+    let sites = view.group.spec.sites.iter().rev().map(|site| &site.name);
+    sites
+        .filter(move |site| *site != but)
+        .filter_map(|site| Some((site, view.report(site)?)))
+}
 
 /// Whether `follower` holds what is not in `leading`, as far as that can be known. `former` is the history that the leading one had before
 /// it took the role over.
@@ -26,11 +68,10 @@ pub(super) fn would_lose(follower: &CacheObservation, leading: &CacheObservation
 
 /// The looks at the caches when every one answers and none of them is a master: each follows another one, or a server that is gone. One
 /// that is gone and did not lead is no master either.
-pub(super) fn headless<'a>(
-    group: &Group,
-    known: &DragonflyStatus,
-    looks: &'a CacheLooks,
-) -> Option<Vec<(&'a SiteName, &'a CacheObservation)>> {
+pub(super) fn headless<'a>(view: &View<'a>) -> Option<Vec<(&'a SiteName, &'a CacheObservation)>> {
+    let View {
+        group, known, looks, ..
+    } = view;
     let mut replicas = Vec::new();
     for spec in &group.spec.sites {
         if group.cache_endpoint(&spec.name).is_none() {
@@ -38,7 +79,7 @@ pub(super) fn headless<'a>(
         }
         let led_elsewhere = known.active_site.as_ref().is_some_and(|leads| *leads != spec.name);
         match looks.get_key_value(&spec.name)? {
-            (site, CacheLook::Seen(seen)) if !seen.is_master() => replicas.push((site, seen)),
+            (site, CacheLook::Seen(seen)) if !seen.is_master() => replicas.push((site, &seen.observation)),
             (_, CacheLook::Gone) if led_elsewhere => {}
             (_, _) => return None,
         }
@@ -67,11 +108,8 @@ fn is_fed_from_outside(group: &Group, seen: &CacheObservation, replicas: &[(&Sit
 
 /// Of caches without a master the one to lead: it may be promoted, and has the most of the last leading cache's history, else the most
 /// keys. None when neither decides, since another one holds what would be lost under it.
-pub(super) fn fullest(
-    group: &Group,
-    known: &DragonflyStatus,
-    replicas: &[(&SiteName, &CacheObservation)],
-) -> Option<SiteName> {
+pub(super) fn fullest(view: &View<'_>, replicas: &[(&SiteName, &CacheObservation)]) -> Option<SiteName> {
+    let View { group, known, .. } = view;
     let history = known.master_replication_id.as_ref();
     let rank = |site: &SiteName, seen: &CacheObservation| {
         let of_history = history.is_some() && seen.replication_id.as_ref() == history && !is_empty(seen);

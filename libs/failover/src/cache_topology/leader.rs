@@ -1,221 +1,184 @@
-//! Which cache leads.
+//! Which cache is the master.
 
-use bloodraven_types::cache::{CacheObservation, DragonflyStatus};
-use bloodraven_types::{Group, SiteName, SiteRole, StepState};
+use bloodraven_types::SiteName;
+use bloodraven_types::cache::{CacheEngine, CacheReport};
 
-use super::holdings::headless;
-use super::plan::{CacheLook, CacheLooks, is_empty};
+use super::holdings::{best_replica, fullest_restarted, has_far_more, headless, would_lose};
+use super::plan::is_empty;
+use super::view::View;
 
-/// The leading cache.
+/// The state of the master.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Leader {
-    /// It serves.
+    /// It serves clients.
     Serving {
         /// The site.
         site: SiteName,
-        /// Its history.
+        /// Its replication ID.
         replication_id: Option<String>,
+        /// Whether it is the recorded master, or is known to have that one's data.
+        is_complete: bool,
     },
-    /// It led and does not serve now.
+    /// The recorded master does not serve clients.
     Away {
         /// The site.
         site: SiteName,
     },
-    /// It led, and came back with less than a replica of its has: another process, which must not be followed (report B66).
+    /// The recorded master has restarted without data that another cache has (report B66).
     Rewound {
         /// The site.
         site: SiteName,
-        /// The replica that has more.
+        /// The cache that has the data.
         by: SiteName,
     },
     /// Every cache answers and each is a replica.
     Headless {
-        /// Who led last.
+        /// The recorded master.
         before: Option<SiteName>,
     },
-    /// No cache can be said to lead.
+    /// It cannot be determined.
     Unknown(&'static str),
 }
 
-/// Which cache leads: the one that the status names, as long as it is the same server; else the only master.
-pub(super) fn leader(group: &Group, known: &DragonflyStatus, looks: &CacheLooks) -> Leader {
-    if headless(group, known, looks).is_some() {
-        let before = taken_over(group, known).or(known.active_site.as_ref());
-        return Leader::Headless {
-            before: before.cloned(),
-        };
+/// The recorded master as long as it is the same process, otherwise the cache that has its data.
+pub(super) fn leader(view: &View<'_>) -> Leader {
+    let recorded = view.known.active_site.as_ref();
+    if headless(view).is_some() {
+        let before = recorded.cloned();
+        return Leader::Headless { before };
     }
-    let (before, history) = match taken_over(group, known) {
-        // A takeover that is on the run's record is newer than what was seen before the run.
-        Some(target) => (target, None),
-        None => match &known.active_site {
-            Some(site) => (site, known.master_replication_id.as_ref()),
-            None => return first_leader(group, looks),
-        },
+    let Some(before) = recorded else {
+        return first_leader(view);
     };
-    match looks.get(before) {
-        Some(CacheLook::Seen(seen)) if seen.is_master() => {
-            // It may have ended and started empty since it took over: a replica that followed it would lose its data (report B66).
-            if history.is_none() && !may_lead(before, seen, looks) {
-                return Leader::Away { site: before.clone() };
-            }
-            if same_server(seen, history) {
-                return serving(before, seen);
-            }
-            came_back(group, before, seen, history, looks)
-        }
-        // It follows, or is away: the role may have gone to another one, by a takeover or by hand.
-        Some(_) | None => match only_master(looks) {
-            Some((site, seen)) if may_lead(site, seen, looks) => serving(site, seen),
-            Some(_) | None => Leader::Away { site: before.clone() },
-        },
+    let away = || Leader::Away { site: before.clone() };
+    match view.report(before) {
+        Some(seen) if is_replaced(view, before, seen) => after_restart(view, before, seen),
+        Some(seen) if seen.is_master() => serving(before, seen, true),
+        // It was made a replica by a takeover or by an administrator, who may choose any master.
+        Some(_) => promoted(view, before)
+            .or_else(|| only(view.masters().filter(|(site, seen)| may_lead(view, site, seen))))
+            .map_or_else(away, |(site, seen)| serving(site, seen, true)),
+        None => promoted(view, before).map_or_else(away, |(site, seen)| serving(site, seen, true)),
     }
 }
 
-/// Without a memory: the only master, or the one that has data, or among empty ones that of the primary's site. Replicas that hold data of a master
-/// that is gone would lose it to an empty one.
-fn first_leader(group: &Group, looks: &CacheLooks) -> Leader {
-    let masters = masters(looks);
+/// The recorded master, if it has restarted as a master with data, and the replica that it has to match.
+pub(super) fn to_compare(view: &View<'_>) -> Option<(SiteName, SiteName)> {
+    let site = view.known.active_site.as_ref()?;
+    let seen = view.report(site).filter(|seen| seen.is_master() && !is_empty(seen))?;
+    let (replica, _) = best_replica(view, site).filter(|_| is_replaced(view, site, seen))?;
+    Some((site.clone(), replica.clone()))
+}
+
+/// Without a recorded master: the only master, the only one with data, or among empty ones that of the primary's site.
+fn first_leader(view: &View<'_>) -> Leader {
+    let masters: Vec<_> = view.masters().collect();
     let with_data: Vec<_> = masters.iter().filter(|(_, seen)| !is_empty(seen)).collect();
     match (masters.as_slice(), with_data.as_slice()) {
         ([], _) => Leader::Unknown("no cache is a master"),
-        ([(site, seen)], _) if may_lead(site, seen, looks) => serving(site, seen),
-        (_, [(site, seen)]) => serving(site, seen),
-        ([(site, seen), ..], []) if !may_lead(site, seen, looks) => {
+        ([(site, seen)], _) if may_lead(view, site, seen) => serving(site, seen, true),
+        (_, [(site, seen)]) => serving(site, seen, true),
+        ([(site, seen), ..], []) if !may_lead(view, site, seen) => {
             Leader::Unknown("only empty caches are masters and a replica holds data; make that one the master")
         }
         (_, []) => {
-            let active = group.status.active_site.as_ref();
+            let active = view.group.status.active_site.as_ref();
             match masters.iter().find(|(site, _)| Some(*site) == active) {
-                Some((site, seen)) => serving(site, seen),
+                Some((site, seen)) => serving(site, seen, true),
                 None => Leader::Unknown("several empty caches are masters, none of them at the primary's site"),
             }
         }
-        (_, [_, _, ..]) => {
-            Leader::Unknown("several caches are masters and hold data; a human must say which one counts")
-        }
+        (_, [_, _, ..]) => Leader::Unknown(SEVERAL_MASTERS),
     }
 }
 
-fn serving(site: &SiteName, seen: &CacheObservation) -> Leader {
+const SEVERAL_MASTERS: &str =
+    "several caches are masters and hold data; choose one, and make the others its replicas with REPLICAOF";
+
+fn serving(site: &SiteName, seen: &CacheReport, is_complete: bool) -> Leader {
     Leader::Serving {
         site: site.clone(),
         replication_id: seen.replication_id.clone(),
+        is_complete,
     }
 }
 
-pub(super) fn masters(looks: &CacheLooks) -> Vec<(&SiteName, &CacheObservation)> {
-    looks
-        .iter()
-        .filter_map(|(site, look)| match look {
-            CacheLook::Seen(seen) if seen.is_master() => Some((site, seen)),
-            CacheLook::Seen(_)
-            | CacheLook::Gone
-            | CacheLook::Silent(_)
-            | CacheLook::Loading
-            | CacheLook::Refused(_) => None,
-        })
-        .collect()
+fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
+    items.next().filter(|_| items.next().is_none())
 }
 
-fn only_master(looks: &CacheLooks) -> Option<(&SiteName, &CacheObservation)> {
-    match masters(looks).as_slice() {
-        [only] => Some(*only),
-        [] | [_, _, ..] => None,
+/// The masters other than `before` whose data is not known to be outdated.
+fn current_masters<'a>(view: &View<'a>, before: &SiteName) -> impl Iterator<Item = (&'a SiteName, &'a CacheReport)> {
+    view.masters()
+        .filter(move |(site, seen)| *site != before && !view.stale.contains_key(site) && may_lead(view, site, seen))
+}
+
+/// The replica that has become a master, by a takeover that was not confirmed or by an administrator.
+fn promoted<'a>(view: &View<'a>, before: &SiteName) -> Option<(&'a SiteName, &'a CacheReport)> {
+    only(current_masters(view, before))
+}
+
+/// An empty cache must not be the master while another one has data: attaching that one would erase the data.
+fn may_lead(view: &View<'_>, site: &SiteName, seen: &CacheReport) -> bool {
+    !is_empty(seen) || view.seen().all(|(other, seen)| other == site || is_empty(seen))
+}
+
+/// Whether another process runs in the place of the recorded master.
+fn is_replaced(view: &View<'_>, site: &SiteName, seen: &CacheReport) -> bool {
+    let has_restarted = view.has_restarted(site);
+    if !seen.is_master() {
+        return has_restarted;
+    }
+    match (&seen.replication_id, &view.known.master_replication_id) {
+        (Some(id), Some(recorded)) if id == recorded => false,
+        // Valkey and Redis also change the ID when they create their backlog and when they abort a failover.
+        (Some(_), Some(_)) => {
+            let is_timed = view
+                .recorded(site)
+                .is_some_and(|recorded| recorded.start_time.is_some());
+            seen.engine == CacheEngine::Dragonfly || has_restarted || !is_timed
+        }
+        (None, _) | (_, None) => has_restarted || !may_lead(view, site, seen),
     }
 }
 
-/// An empty master does not lead while another cache that answers has data: it would be followed by it and wipe it.
-fn may_lead(site: &SiteName, seen: &CacheObservation, looks: &CacheLooks) -> bool {
-    let others_have_data = looks
-        .iter()
-        .any(|(other, look)| other != site && matches!(look, CacheLook::Seen(seen) if !is_empty(seen)));
-    !is_empty(seen) || !others_have_data
-}
-
-/// The target of the latest run's takeover, when that succeeded since the caches were last looked at: it has the role.
-pub(super) fn taken_over<'a>(group: &'a Group, known: &DragonflyStatus) -> Option<&'a SiteName> {
-    let run = group.run()?;
-    let takeover = run.dragonfly.as_ref()?.takeover.as_ref()?;
-    let since = takeover
-        .completion_time
-        .filter(|_| takeover.state == StepState::Succeeded)?;
-    let newer = known.last_promotion_time.is_none_or(|promoted| promoted < since);
-    (newer && known.active_site == run.source_site).then_some(&run.target_site)
-}
-
-/// Another process runs in place of the leading one. The cache that has the data leads: another master that took over meanwhile, a replica
-/// that has more than it, or that process itself.
-fn came_back(
-    group: &Group,
-    before: &SiteName,
-    seen: &CacheObservation,
-    history: Option<&String>,
-    looks: &CacheLooks,
-) -> Leader {
-    let others: Vec<_> = masters(looks)
-        .into_iter()
-        .filter(|(site, other)| *site != before && !is_empty(other))
+/// The recorded master has restarted. It keeps its role unless another cache has data that it lacks.
+fn after_restart(view: &View<'_>, before: &SiteName, seen: &CacheReport) -> Leader {
+    let others: Vec<_> = current_masters(view, before)
+        .filter(|(_, seen)| !is_empty(seen))
         .collect();
     match others.as_slice() {
         [] => {}
-        [(site, other)] if is_empty(seen) => return serving(site, other),
-        [..] => return Leader::Unknown("the leading cache came back as another server beside other masters with data"),
+        [(site, other)] => return serving(site, other, true),
+        [..] => return Leader::Unknown(SEVERAL_MASTERS),
     }
-    let ahead = ahead_of(before, seen, history, looks);
-    let promotable = ahead.iter().find(|site| {
-        let spec = group.site(site);
-        spec.is_some_and(|spec| spec.role == SiteRole::PrimaryCandidate)
-    });
-    match (promotable, ahead.is_empty()) {
-        (Some(by), _) => Leader::Rewound {
-            site: before.clone(),
-            by: SiteName::clone(by),
-        },
-        (None, true) if may_lead(before, seen, looks) => serving(before, seen),
-        // What the others have is of an earlier history, and all that is left: a cache that followed this one would lose it.
-        (None, true) => Leader::Away { site: before.clone() },
-        (None, false) => {
-            Leader::Unknown("the leading cache came back with less than a site has that is never promoted")
-        }
+    let rewound = |by: &SiteName| Leader::Rewound {
+        site: before.clone(),
+        by: by.clone(),
+    };
+    if let Some((site, replica)) = best_replica(view, before).filter(|(_, replica)| !is_empty(replica)) {
+        // Offsets say nothing here: those of two replication IDs cannot be compared.
+        let has_data = seen
+            .has_replica_keys
+            .unwrap_or_else(|| !would_lose(replica, seen, None));
+        return match (seen.is_master() && has_data, view.is_promotable(site)) {
+            (true, _) => serving(before, seen, true),
+            (false, true) => rewound(site),
+            (false, false) => Leader::Unknown(
+                "the master has restarted without data that only a site which is never promoted has; choose one cache, and make the others its replicas with REPLICAOF",
+            ),
+        };
     }
-}
-
-/// The same server as was remembered. A server that tells no history cannot be told apart from another.
-fn same_server(seen: &CacheObservation, history: Option<&String>) -> bool {
-    match (&seen.replication_id, history) {
-        (Some(seen), Some(known)) => seen == known,
-        (None, _) | (_, None) => true,
+    if let Some((site, _)) = fullest_restarted(view, before).filter(|(_, other)| has_far_more(other, seen)) {
+        return rewound(site);
     }
-}
-
-/// The complete replicas of the remembered history that have come further than the server that stands in their master's place,
-/// the furthest first.
-fn ahead_of<'a>(
-    before: &SiteName,
-    master: &CacheObservation,
-    history: Option<&String>,
-    looks: &'a CacheLooks,
-) -> Vec<&'a SiteName> {
-    let mut ahead: Vec<(Option<u64>, &SiteName)> = looks
-        .iter()
-        .filter_map(|(site, look)| match look {
-            CacheLook::Seen(seen)
-                if site != before
-                    && seen.is_complete_replica()
-                    && !is_empty(seen)
-                    && seen.replication_id.as_ref() == history
-                    && (is_empty(master) || seen.offset > master.offset) =>
-            {
-                Some((seen.offset, site))
-            }
-            CacheLook::Seen(_)
-            | CacheLook::Gone
-            | CacheLook::Silent(_)
-            | CacheLook::Loading
-            | CacheLook::Refused(_) => None,
-        })
-        .collect();
-    ahead.sort_by_key(|(offset, _)| std::cmp::Reverse(*offset));
-    ahead.into_iter().map(|(_, site)| site).collect()
+    let master = if seen.is_master() {
+        Some((before, seen))
+    } else {
+        only(view.masters())
+    };
+    match master.filter(|(site, seen)| may_lead(view, site, seen)) {
+        Some((site, seen)) => serving(site, seen, false),
+        None => Leader::Away { site: before.clone() },
+    }
 }

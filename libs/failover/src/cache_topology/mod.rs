@@ -1,115 +1,136 @@
-//! The caches of a group beside its runs: who leads, who follows, what is to be done about the others.
+//! The caches of a group between runs: which one is the master, which ones replicate from it, and what to do about the others.
 //!
 //! ```text
-//! looks ─► leader ─► roles, labels ─► one action at most: attach a replica, take over, or lead without the old master
+//! looks ─► master ─► roles, labels ─► at most one action: attach a replica, take over, or promote without the old master
 //! ```
 //!
-//! Some things are never done: a replica is not set free while its old master may live and serve (report B65), a master
-//! that came back with another history is not followed by a replica that has more than it (report B66), and no cache is told to copy
-//! one that lacks what it has (X-CCH-01). While a run or a hold owns the group nothing is done at all (PF-HLD-02).
+//! A replica is never promoted while its master may still serve clients (report B65). A restarted master does not keep its role if a
+//! replica has data that it lacks (report B66). No cache is attached to one that lacks its data, unless that data is known to be
+//! outdated (X-CCH-01). Nothing is done while a run or a hold owns the group (PF-HLD-02).
 
-mod absent;
 mod action;
 mod holdings;
 mod leader;
+mod pairing;
 mod plan;
 mod roles;
+mod staleness;
+mod support;
+mod takeover;
+mod view;
+mod warnings;
 
-use std::collections::BTreeSet;
-
-use bloodraven_types::cache::{CachePhase, CacheSiteRole, DragonflyStatus};
-use bloodraven_types::{EventReason, Group, SiteName, Timestamp};
+use bloodraven_types::cache::{CachePhase, CacheSiteRole, DragonflyStatus, StaleReason};
+use bloodraven_types::{Group, SiteName, Timestamp};
 
 use leader::Leader;
+pub use pairing::{Pairing, pairing};
 pub use plan::{CacheAction, CacheLook, CacheLooks, CachePlan, CacheTopology, LeadCause};
+pub use roles::is_attached;
+pub use staleness::{record_in_sync, record_master};
+pub use support::unsupported_version;
+pub(crate) use takeover::timeout_seconds;
+use view::View;
 
 use crate::claim::{self, Claim};
 
-/// The history whose data the leading cache is proven to hold beside its own: that of the master it took over from.
-fn former_history(group: &Group, known: &DragonflyStatus, history: Option<&String>) -> Option<String> {
-    let before = known.master_replication_id.as_ref();
-    if leader::taken_over(group, known).is_some() {
-        return before.cloned();
-    }
-    // One with another history than it had is another server, and nothing is known of where its data is from.
-    let same = before.is_none() || before == history;
-    known.former_replication_id.clone().filter(|_| same)
+/// In how many looks the clients of a former master are disconnected. A Service follows the labels with a delay, so a client may
+/// reconnect to the former master once more.
+const DISCONNECTIONS: u32 = 3;
+
+/// A restarted master and the replica to compare it with. The result belongs in the master's `has_replica_keys`.
+pub fn to_compare(group: &Group, looks: &CacheLooks, now: Timestamp) -> Option<(SiteName, SiteName)> {
+    leader::to_compare(&View::new(group, looks, now))
 }
 
 impl CacheTopology {
-    /// Takes a look in.
+    /// Decides what follows from one look at all caches.
     pub fn look(&mut self, group: &Group, looks: &CacheLooks, now: Timestamp) -> CachePlan {
-        let known = group.status.dragonfly.as_deref().cloned().unwrap_or_default();
-        let leader = leader::leader(group, &known, looks);
-        let free = claim::holder(group) == Claim::Free;
-        let sites = roles::sites(group, looks, &leader);
+        let mut view = View::new(group, looks, now);
+        let leader = leader::leader(&view);
+        view.stale = staleness::updated(&view, &leader);
         let mut plan = CachePlan {
-            status: DragonflyStatus {
-                enabled: true,
-                sites,
-                ..known.clone()
-            },
+            status: status(&view, &leader),
             labels: None,
             action: None,
             cut: Vec::new(),
             events: Vec::new(),
+            lost_sessions: false,
         };
-        match &leader {
-            Leader::Serving { site, replication_id } => {
-                plan.status.former_replication_id = former_history(group, &known, replication_id.as_ref());
-                plan.status.active_site = Some(site.clone());
-                plan.status.master_replication_id.clone_from(replication_id);
-            }
-            Leader::Away { .. } | Leader::Rewound { .. } | Leader::Headless { .. } | Leader::Unknown(_) => {}
+        let holder = claim::holder(group);
+        if !matches!(holder, Claim::Planned { .. }) {
+            warnings::after_restart(self, &view, &leader, &mut plan);
         }
-        if !free {
+        if holder != Claim::Free {
             // What was seen while another program owned the sites does not count afterwards.
             self.counts.clear();
             plan.status.phase = CachePhase::Reconciling;
             "a planned failover, a hold or another topology change owns the sites".clone_into(&mut plan.status.message);
             return plan;
         }
-        self.demoted(&leader, looks, &mut plan);
-        action::decide(self, group, &known, looks, &leader, now, &mut plan);
-        plan.labels = Some(roles::labels(&plan, &known, &leader));
-        self.stale_masters(&mut plan);
+        if let Some(problem) = support::other_manager(looks) {
+            plan.status.phase = CachePhase::Degraded;
+            plan.status.message = problem;
+        } else {
+            action::decide(self, &view, &leader, &mut plan);
+            warnings::stale_masters(self, &view, &leader, &mut plan);
+            self.disconnect_former_masters(&view, &leader, &mut plan);
+            support::check_versions(looks, &mut plan.status);
+        }
+        plan.labels = Some(roles::labels(&plan, &view, &leader));
         plan
     }
 
-    /// The clients of a cache that no longer leads are cut once (report B67).
-    fn demoted(&mut self, leader: &Leader, looks: &CacheLooks, plan: &mut CachePlan) {
-        let Leader::Serving { site, .. } = leader else { return };
-        let before = self.led.replace(site.clone());
-        if let Some(before) = before.filter(|before| before != site)
-            && matches!(looks.get(&before), Some(CacheLook::Seen(_)))
-        {
-            plan.cut.push(before);
-        }
-    }
-
-    /// A second master with data is told of, once, and its clients are cut: what they write there will be lost.
-    fn stale_masters(&mut self, plan: &mut CachePlan) {
-        let reason = EventReason::DragonflyStaleMasterDetected;
-        let mut stale = BTreeSet::new();
-        for site in &plan.status.sites {
-            if site.role == CacheSiteRole::StaleMaster {
-                stale.insert(SiteName::new(site.name.clone()));
+    /// Clients that stay on a former master write sessions that no other client sees, or are refused for ever (report B67).
+    fn disconnect_former_masters(&mut self, view: &View<'_>, leader: &Leader, plan: &mut CachePlan) {
+        let Leader::Serving { site: master, .. } = leader else {
+            return;
+        };
+        let before = self.led.replace(master.clone());
+        for (site, seen) in view.seen().filter(|(site, _)| *site != master) {
+            let is_outdated = view
+                .stale
+                .get(site)
+                .is_some_and(|reason| *reason != StaleReason::Detached);
+            if before.as_ref() == Some(site) || (seen.is_master() && is_outdated) {
+                self.disconnections.insert(site.clone(), DISCONNECTIONS);
             }
-        }
-        for site in &stale {
-            if self.told.insert((reason, site.clone())) {
-                let leads = plan.status.active_site.as_ref().filter(|leads| *leads != site);
-                let beside = leads.map_or_else(
-                    || ", and no cache is known to lead; look at it".to_owned(),
-                    |leads| format!(" while that of \"{leads}\" leads; look at both"),
-                );
-                let message = format!(
-                    "the cache of \"{site}\" takes writes and holds data{beside}, and empty it or make it a replica by hand"
-                );
-                plan.events.push((reason, message));
+            if let Some(left) = self.disconnections.get_mut(site).filter(|left| **left > 0) {
+                *left -= 1;
                 plan.cut.push(site.clone());
             }
         }
-        self.told.retain(|(what, site)| *what != reason || stale.contains(site));
+        self.disconnections.remove(master);
     }
+}
+
+/// The recorded status with the master and the sites as they are now.
+fn status(view: &View<'_>, leader: &Leader) -> DragonflyStatus {
+    let known = &view.known;
+    let mut status = DragonflyStatus {
+        enabled: true,
+        sites: roles::sites(view, leader),
+        ..known.clone()
+    };
+    if let Leader::Serving {
+        site,
+        replication_id,
+        is_complete,
+    } = leader
+    {
+        let before = known.master_replication_id.as_ref();
+        if !is_complete {
+            status.former_replication_id = None;
+        } else if before.is_some() && before != replication_id.as_ref() {
+            status.former_replication_id = before.cloned();
+        }
+        status.active_site = Some(site.clone());
+        status.master_replication_id.clone_from(replication_id);
+    }
+    status
+}
+
+/// Whether the status shows a master that answers.
+pub fn has_master(status: &DragonflyStatus) -> bool {
+    status.sites.iter().any(|site| site.role == CacheSiteRole::Master)
 }

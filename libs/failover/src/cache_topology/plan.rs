@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bloodraven_types::cache::{CacheObservation, CacheSiteRole, DragonflyStatus};
+use bloodraven_types::cache::{CacheObservation, CacheReport, CacheSiteRole, DragonflyStatus};
 use bloodraven_types::record::TakeoverMethod;
 use bloodraven_types::{EventReason, SiteName};
 
@@ -10,8 +10,8 @@ use bloodraven_types::{EventReason, SiteName};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CacheLook {
     /// It answered.
-    Seen(CacheObservation),
-    /// Its address refuses connections: the process is gone.
+    Seen(Box<CacheReport>),
+    /// Its address refuses connections, or its pod was deleted: the process is gone.
     Gone,
     /// No answer: it may be frozen or cut off, and serve others.
     Silent(String),
@@ -19,6 +19,16 @@ pub enum CacheLook {
     Loading,
     /// It refuses us: a wrong password, say.
     Refused(String),
+}
+
+impl CacheLook {
+    /// What the cache answered.
+    pub fn report(&self) -> Option<&CacheReport> {
+        match self {
+            Self::Seen(seen) => Some(seen),
+            Self::Gone | Self::Silent(_) | Self::Loading | Self::Refused(_) => None,
+        }
+    }
 }
 
 /// The looks at all caches, by site.
@@ -33,6 +43,10 @@ pub struct CacheTopology {
     pub(super) told: BTreeSet<(EventReason, SiteName)>,
     /// Sites that led at the last look, so that their clients are cut when they no longer do.
     pub(super) led: Option<SiteName>,
+    /// In how many more looks the clients of each former master are disconnected.
+    pub(super) disconnections: BTreeMap<SiteName, u32>,
+    /// How many keys the master had when it last answered.
+    pub(super) keys: Option<u64>,
 }
 
 /// Something that has to last before it is acted on.
@@ -61,6 +75,8 @@ pub struct CachePlan {
     pub cut: Vec<SiteName>,
     /// What to say.
     pub events: Vec<(EventReason, String)>,
+    /// Whether the master has restarted and lost sessions that no replica has kept.
+    pub lost_sessions: bool,
 }
 
 /// What to do.
@@ -108,6 +124,23 @@ pub enum LeadCause {
     NoMaster,
 }
 
+impl LeadCause {
+    /// The cause as the end of a sentence about the new master.
+    pub const fn describe(self) -> &'static str {
+        match self {
+            Self::Gone => "the old master is down",
+            Self::SiteFenced => "the old master does not answer and its site has lost the primary role",
+            Self::Rewound => "the old master has restarted without some of its data",
+            Self::NoMaster => "no cache is a master",
+        }
+    }
+}
+
+/// Whether a cache is a complete replica whose link is up.
+pub(super) fn is_ready_replica(seen: &CacheObservation) -> bool {
+    seen.is_complete_replica() && seen.link().is_some_and(|link| link.up)
+}
+
 pub(super) fn is_empty(seen: &CacheObservation) -> bool {
     seen.keys == Some(0)
 }
@@ -125,11 +158,19 @@ impl CacheTopology {
         self.counts.remove(&(anomaly, site.clone()));
     }
 
-    /// Says something once, until it is settled.
-    pub(super) fn tell_once(&mut self, reason: EventReason, site: &SiteName, message: String, plan: &mut CachePlan) {
-        if self.told.insert((reason, site.clone())) {
+    /// Emits an Event once, until it is settled. Returns whether it did so now.
+    pub(super) fn tell_once(
+        &mut self,
+        reason: EventReason,
+        site: &SiteName,
+        message: String,
+        plan: &mut CachePlan,
+    ) -> bool {
+        let is_new = self.told.insert((reason, site.clone()));
+        if is_new {
             plan.events.push((reason, message));
         }
+        is_new
     }
 
     /// What was told may be told again when it comes back.

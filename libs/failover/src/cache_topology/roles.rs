@@ -1,118 +1,127 @@
-//! What each site's cache is, for the status and for the labels.
+//! The role of each site's cache, for the status and for the labels.
 
 use std::collections::BTreeMap;
 
-use bloodraven_types::cache::{CacheObservation, CacheRole, CacheSiteRole, CacheSiteStatus, DragonflyStatus};
+use bloodraven_types::cache::{CacheLink, CacheObservation, CacheReport, CacheRole, CacheSiteRole, CacheSiteStatus};
 use bloodraven_types::{Group, SiteName};
 
-use super::absent::{UNPROTECTED, is_unprotected};
+use super::holdings::best_replica;
 use super::leader::Leader;
-use super::plan::{CacheAction, CacheLook, CacheLooks, CachePlan, is_empty};
+use super::plan::{CacheAction, CacheLook, CachePlan, is_empty, is_ready_replica};
+use super::support::unsupported_version;
+use super::view::View;
 
 /// The status of every site that has a cache.
-pub(super) fn sites(group: &Group, looks: &CacheLooks, leader: &Leader) -> Vec<CacheSiteStatus> {
-    let with_cache = group
-        .spec
-        .sites
-        .iter()
-        .filter(|site| group.cache_endpoint(&site.name).is_some());
-    with_cache
-        .map(|site| match looks.get(&site.name) {
-            Some(CacheLook::Seen(seen)) => seen_site(group, &site.name, seen, leader),
-            Some(CacheLook::Gone) => away(&site.name, "no server listens there"),
-            Some(CacheLook::Silent(detail)) => away(&site.name, detail),
-            Some(CacheLook::Loading) => away(&site.name, "it is loading or taken over"),
-            Some(CacheLook::Refused(detail)) => away(&site.name, detail),
-            None => CacheSiteStatus {
-                name: site.name.to_string(),
-                ..CacheSiteStatus::default()
-            },
-        })
-        .collect()
+pub(super) fn sites(view: &View<'_>, leader: &Leader) -> Vec<CacheSiteStatus> {
+    let names = view.group.spec.sites.iter().map(|site| &site.name);
+    let with_cache = names.filter(|site| view.group.cache_endpoint(site).is_some());
+    with_cache.map(|site| site_status(view, site, leader)).collect()
 }
 
-fn away(site: &SiteName, why: &str) -> CacheSiteStatus {
-    CacheSiteStatus {
-        name: site.to_string(),
-        role: CacheSiteRole::Unreachable,
-        message: Some(why.to_owned()),
-        ..CacheSiteStatus::default()
-    }
-}
-
-fn seen_site(group: &Group, site: &SiteName, seen: &CacheObservation, leader: &Leader) -> CacheSiteStatus {
+fn site_status(view: &View<'_>, site: &SiteName, leader: &Leader) -> CacheSiteStatus {
+    let recorded = view.recorded(site);
     let mut status = CacheSiteStatus {
         name: site.to_string(),
-        role: role(group, site, seen, leader),
-        reachable: true,
-        engine: Some(seen.engine),
-        version: Some(seen.version.clone()),
+        engine: recorded.and_then(|recorded| recorded.engine),
+        start_time: view.start_time(site),
+        stale_reason: view.stale.get(site).copied(),
+        pod_uid: recorded.and_then(|recorded| recorded.pod_uid.clone()),
         ..CacheSiteStatus::default()
     };
-    if let CacheRole::Replica(link) = &seen.role {
-        status.source_host = Some(format!("{}:{}", link.host, link.port));
-        status.link_status = Some(if link.up { "up" } else { "down" }.to_owned());
-        status.sync_in_progress = link.syncing;
-        status.ready = status.role == CacheSiteRole::Replica && link.up && seen.is_complete_replica();
-        status.message = is_unprotected(seen).then(|| format!("it {UNPROTECTED}"));
-    } else {
-        status.ready = status.role == CacheSiteRole::Master;
+    let is_undecided = !matches!(leader, Leader::Serving { .. }) && view.known.active_site.as_ref() == Some(site);
+    if is_undecided {
+        // The next look must still see that the master has restarted.
+        status.start_time = recorded.and_then(|recorded| recorded.start_time);
     }
+    let problem = match view.looks.get(site) {
+        Some(CacheLook::Seen(seen)) => return answered(status, role(view.group, site, seen, leader), seen),
+        Some(CacheLook::Gone) => "no server listens there",
+        Some(CacheLook::Loading) => "it is loading or taken over",
+        Some(CacheLook::Silent(detail) | CacheLook::Refused(detail)) => detail,
+        None => return status,
+    };
+    status.role = CacheSiteRole::Unreachable;
+    status.message = Some(problem.to_owned());
     status
 }
 
-fn role(group: &Group, site: &SiteName, seen: &CacheObservation, leader: &Leader) -> CacheSiteRole {
-    let leads = matches!(leader, Leader::Serving { site: leading, .. } if leading == site);
-    match &seen.role {
-        CacheRole::Master { .. } if leads => CacheSiteRole::Master,
-        CacheRole::Master { .. } if is_empty(seen) => CacheSiteRole::Unconfigured,
-        CacheRole::Master { .. } => CacheSiteRole::StaleMaster,
-        CacheRole::Replica(_) => match leader {
-            Leader::Serving { site, replication_id } if !follows(group, seen, site, replication_id.as_ref()) => {
-                CacheSiteRole::Unconfigured
-            }
-            Leader::Serving { .. }
-            | Leader::Away { .. }
-            | Leader::Rewound { .. }
-            | Leader::Headless { .. }
-            | Leader::Unknown(_) => CacheSiteRole::Replica,
-        },
+fn answered(status: CacheSiteStatus, role: CacheSiteRole, seen: &CacheReport) -> CacheSiteStatus {
+    let link = seen.link();
+    CacheSiteStatus {
+        role,
+        reachable: true,
+        engine: Some(seen.engine),
+        version: Some(seen.version.clone()),
+        source_host: link.map(|link| format!("{}:{}", link.host, link.port)),
+        link_status: link.map(|link| if link.up { "up" } else { "down" }.to_owned()),
+        sync_in_progress: link.is_some_and(|link| link.syncing),
+        ready: role == CacheSiteRole::Master || (role == CacheSiteRole::Replica && is_ready_replica(seen)),
+        message: unsupported_version(seen.engine, &seen.version),
+        pod_uid: seen.pod_uid.clone(),
+        ..status
     }
 }
 
-/// Whether a replica follows the leading cache: it was told its address, or receives its history under another one.
-pub(super) fn follows(group: &Group, seen: &CacheObservation, leading: &SiteName, history: Option<&String>) -> bool {
-    let Some(link) = seen.link() else { return false };
-    let told = group
-        .cache_endpoint(leading)
-        .is_some_and(|(host, port)| link.host == host && link.port == port);
-    told || (link.up && history.is_some() && seen.replication_id.as_ref() == history)
+fn role(group: &Group, site: &SiteName, seen: &CacheObservation, leader: &Leader) -> CacheSiteRole {
+    let serving = match leader {
+        Leader::Serving {
+            site, replication_id, ..
+        } => Some((site, replication_id.as_ref())),
+        Leader::Away { .. } | Leader::Rewound { .. } | Leader::Headless { .. } | Leader::Unknown(_) => None,
+    };
+    match &seen.role {
+        CacheRole::Master { .. } if serving.is_some_and(|(master, _)| master == site) => CacheSiteRole::Master,
+        CacheRole::Master { .. } if is_empty(seen) => CacheSiteRole::Unconfigured,
+        CacheRole::Master { .. } => CacheSiteRole::StaleMaster,
+        CacheRole::Replica(_) if serving.is_none_or(|(master, id)| follows(group, seen, master, id)) => {
+            CacheSiteRole::Replica
+        }
+        CacheRole::Replica(_) => CacheSiteRole::Unconfigured,
+    }
 }
 
-/// The labels. The Service leads to the cache that leads, and nowhere while that one is about to lose its role; one that is
-/// away keeps its clients' way until another one leads.
-pub(super) fn labels(
-    plan: &CachePlan,
-    known: &DragonflyStatus,
-    leader: &Leader,
-) -> BTreeMap<SiteName, (CacheSiteRole, bool)> {
+fn points_at(group: &Group, link: &CacheLink, site: &SiteName) -> bool {
+    group
+        .cache_endpoint(site)
+        .is_some_and(|(host, port)| link.host == host && link.port == port)
+}
+
+/// Whether a cache is connected to the cache of `master`, so that attaching it again would only restart its synchronisation.
+pub fn is_attached(group: &Group, seen: &CacheObservation, master: &SiteName) -> bool {
+    seen.link()
+        .is_some_and(|link| points_at(group, link, master) && (link.up || link.syncing))
+}
+
+/// Whether a replica is configured to replicate from the master, by its address in the spec or by another one. A replica of another
+/// replica receives the same data, and cannot take over.
+pub(super) fn follows(group: &Group, seen: &CacheObservation, master: &SiteName, id: Option<&String>) -> bool {
+    let Some(link) = seen.link() else { return false };
+    let is_in_spec = group.spec.sites.iter().any(|site| points_at(group, link, &site.name));
+    points_at(group, link, master) || (!is_in_spec && link.up && id.is_some() && seen.replication_id.as_ref() == id)
+}
+
+/// Each site's role, and whether the group's Service sends clients there.
+pub(super) fn labels(plan: &CachePlan, view: &View<'_>, leader: &Leader) -> BTreeMap<SiteName, (CacheSiteRole, bool)> {
     let served = match leader {
-        Leader::Serving { site, .. } | Leader::Away { site } => Some(site),
-        Leader::Headless { .. } | Leader::Unknown(_) => known.active_site.as_ref(),
-        Leader::Rewound { .. } => None,
+        // It may restart without its data. What clients wrote to it then would be lost when its replica is promoted.
+        Leader::Away { site } if is_replaceable(view, site) => None,
+        Leader::Serving { site, .. } | Leader::Away { site } | Leader::Rewound { site, .. } => Some(site),
+        Leader::Headless { .. } | Leader::Unknown(_) => view.known.active_site.as_ref(),
     };
     let losing = match &plan.action {
         Some(CacheAction::TakeOver { source, .. }) => Some(source),
         Some(CacheAction::Lead { source, .. }) => source.as_ref(),
         Some(CacheAction::Follow { .. }) | None => None,
     };
-    plan.status
-        .sites
-        .iter()
-        .map(|site| {
-            let name = SiteName::new(site.name.clone());
-            let traffic = served == Some(&name) && losing != Some(&name);
-            (name, (site.role, traffic))
-        })
-        .collect()
+    let labels = plan.status.sites.iter().map(|site| {
+        let name = SiteName::new(site.name.clone());
+        let traffic = served == Some(&name) && losing != Some(&name);
+        (name, (site.role, traffic))
+    });
+    labels.collect()
+}
+
+/// Whether the master's process is gone, and a replica that has lost its link confirms that.
+fn is_replaceable(view: &View<'_>, master: &SiteName) -> bool {
+    view.is_gone(master) && best_replica(view, master).is_some_and(|(_, seen)| !is_ready_replica(seen))
 }

@@ -241,6 +241,7 @@ fn claimed(
     run.claim_baseline = Some(baseline);
     run.admission = Admission {
         deadline_time: run.admission.deadline_time,
+        cache_skip_reason: granted.cache_skip_reason.clone(),
         ..Admission::default()
     };
     run.fence = Some(Fence {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_types::cache::CachePromotionResult;
+use bloodraven_types::cache::{CachePromotionResult, CacheSiteRole, DragonflyStatus};
 use bloodraven_types::command::{Command, SyncCache, TakeOverCache};
 use bloodraven_types::fact::{CacheFailed, CacheOffset, CacheSynced, CacheTakenOver};
 use bloodraven_types::record::{
@@ -13,8 +13,8 @@ use bloodraven_types::{EventReason, Group, Phase, Reason, StepState, Timestamp};
 
 use super::ending::{inconsistent, roll_back};
 use super::executing::intend_promotion;
-use crate::deadlines;
-use crate::step::{CacheFact, Effect, Input, Step, Verdict};
+use crate::step::{CacheFact, Effect, Input, Step, Verdict, Write};
+use crate::{cache_topology, deadlines};
 
 pub(super) fn commands(run: &PlannedFailover) -> Vec<Command> {
     let (Some(source), Some(settings), Some(dragonfly)) = (&run.source_site, &run.settings.dragonfly, &run.dragonfly)
@@ -28,7 +28,7 @@ pub(super) fn commands(run: &PlannedFailover) -> Vec<Command> {
         (Some(takeover), _) => vec![Command::TakeOverCache(TakeOverCache {
             source: source.clone(),
             target,
-            timeout_seconds: whole_seconds_up(settings.max_sync_wait.get()),
+            timeout_seconds: takeover_seconds(settings, dragonfly),
             source_offset: dragonfly.source_offset,
             deadline: takeover.intent_time.after(takeover_limit(settings)),
         })],
@@ -42,9 +42,43 @@ pub(super) fn commands(run: &PlannedFailover) -> Vec<Command> {
     }
 }
 
-/// Dragonfly takes its timeout in whole seconds (PF-DFY-03).
-fn whole_seconds_up(duration: Duration) -> u64 {
-    duration.as_secs() + u64::from(duration.subsec_nanos() > 0)
+/// A target that has kept up takes over in milliseconds, so a longer timeout would only prolong a takeover that is stuck. One that
+/// needed time to catch up gets that much again, for what was written meanwhile (PF-DFY-03).
+fn takeover_seconds(settings: &DragonflySettings, dragonfly: &DragonflyRun) -> u64 {
+    let waited = Duration::from_secs(dragonfly.sync_wait_seconds.unwrap_or(0));
+    cache_topology::timeout_seconds(deadlines::CACHE_TAKEOVER + waited, settings.max_sync_wait)
+}
+
+/// Records that admission decided to leave the cache where it is, and returns what to report. Does nothing for other runs.
+pub(super) fn skip(group: &Group, run: &mut PlannedFailover) -> Vec<Effect> {
+    let Some(why) = &run.admission.cache_skip_reason else {
+        return Vec::new();
+    };
+    let status = group.status.dragonfly.as_deref();
+    let master = status.and_then(|status| status.sites.iter().find(|site| site.role == CacheSiteRole::Master));
+    let mut effects = vec![promoted(run, CachePromotionResult::Skipped)];
+    if master.is_some_and(|master| master.name == run.target_site.as_str()) {
+        return effects;
+    }
+    effects.push(Effect::Event {
+        reason: EventReason::DragonflySyncTimedOut,
+        message: format!("the cache of \"{}\" did not take over: {why}", run.target_site),
+    });
+    run.dragonfly = Some(DragonflyRun {
+        reason: Some(Reason::DragonflySyncTimeout),
+        ..DragonflyRun::default()
+    });
+    effects
+}
+
+/// Changes `status.dragonfly` in the same write as the run. The next run may begin before the caches are polled again.
+fn with_caches(mut step: Step, change: impl FnOnce(&mut DragonflyStatus)) -> Step {
+    if let Write::Status(status) = &mut step.write
+        && let Some(caches) = &mut status.dragonfly
+    {
+        change(caches);
+    }
+    step
 }
 
 /// Past this no takeover is started (PF-DFY-07).
@@ -145,7 +179,10 @@ fn synced_now(
         ..dragonfly.clone()
     });
     let message = format!("the cache of \"{}\" is to take over", run.target_site);
-    Verdict::Write(Step::status(group, next).event(EventReason::DragonflyPromotionStarted, message))
+    let step = Step::status(group, next).event(EventReason::DragonflyPromotionStarted, message);
+    Verdict::Write(with_caches(step, |caches| {
+        cache_topology::record_in_sync(caches, &run.target_site)
+    }))
 }
 
 pub(super) fn promoting(group: &Group, run: &PlannedFailover, told: Option<CacheFact>, now: Timestamp) -> Verdict {
@@ -205,6 +242,9 @@ fn taken_over_now(
     let step = Step::status(group, next)
         .event(EventReason::DragonflyPromotionSucceeded, message)
         .effect(promoted(run, CachePromotionResult::Success));
+    let step = with_caches(step, |caches| {
+        cache_topology::record_master(caches, &run.target_site, taken.replication_id.clone());
+    });
     Verdict::Write(step.then(Input::Tick))
 }
 
@@ -212,8 +252,9 @@ fn taken_over_now(
 fn without_cache(group: &Group, run: &PlannedFailover, failed: &CacheFailed, now: Timestamp) -> Verdict {
     let mut next = run.clone();
     let mut dragonfly = next.dragonfly.take().unwrap_or_default();
-    dragonfly.sessions = Some(Sessions::Lost);
     let about_cache = is_about_cache(failed.reason);
+    // A failure of MySQL is found before any cache is changed.
+    dragonfly.sessions = (about_cache && !failed.data_intact).then_some(Sessions::Lost);
     dragonfly.reason = about_cache.then_some(failed.reason);
     let announced = dragonfly.takeover.is_some();
     if let Some(takeover) = &mut dragonfly.takeover {
@@ -247,6 +288,7 @@ const fn failure(reason: Reason, detail: String) -> CacheFailed {
         reason,
         detail,
         deferred: false,
+        data_intact: false,
     }
 }
 

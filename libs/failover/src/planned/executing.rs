@@ -262,7 +262,7 @@ fn caught_up_now(
         start_time: wait.start_time,
         catch_up_time: Some(now),
     });
-    if run.settings.dragonfly.is_some() {
+    if run.settings.dragonfly.is_some() && run.admission.cache_skip_reason.is_none() {
         next.phase = Phase::WaitingForDragonflySync;
         next.dragonfly = Some(DragonflyRun {
             sync_wait_start_time: Some(now),
@@ -277,7 +277,10 @@ fn caught_up_now(
         next.promotion = Some(intended(&next, caught_up.target_server_uuid, now));
     }
     let message = format!("\"{}\" applied the fenced set", run.target_site);
-    Verdict::Write(Step::status(group, next).event(EventReason::PlannedFailoverTargetCaughtUp, message))
+    let skipped = super::cache::skip(group, &mut next);
+    let mut step = Step::status(group, next).event(EventReason::PlannedFailoverTargetCaughtUp, message);
+    step.effects.extend(skipped);
+    Verdict::Write(step)
 }
 
 /// Moves the record to `Promoting` with the intent in it (PF-PRO-01).

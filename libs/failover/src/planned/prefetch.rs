@@ -21,7 +21,7 @@ pub(super) fn commands(run: &PlannedFailover) -> Vec<Command> {
     // The target's catching up has a phase of its own right after the drain, which asks for it by itself. While the source is still being
     // fenced there is no drain yet, and nothing to look at.
     let catch_up = run.phase == Phase::Draining;
-    let cache = run.settings.dragonfly.is_some();
+    let cache = run.settings.dragonfly.is_some() && run.admission.cache_skip_reason.is_none();
     let (Some(source), Some(fence), Some(drain)) = (&run.source_site, &run.fence, &run.drain) else {
         return Vec::new();
     };

@@ -48,7 +48,10 @@ fn a_cache_that_follows_is_taken_over() {
     let Command::TakeOverCache(command) = world.command() else {
         panic!("{:?}", world.command())
     };
-    assert_eq!((command.timeout_seconds, command.deadline), (30, at(3 + 40 + 30 + 12)));
+    assert_eq!(
+        (command.timeout_seconds, command.deadline),
+        (1 + 3, at(3 + 40 + 30 + 12))
+    );
     world.tell(facts::cache_taken_over());
     let run = world.run();
     assert_eq!(run.phase, Phase::Promoting);
@@ -59,11 +62,18 @@ fn a_cache_that_follows_is_taken_over() {
     assert_eq!(run.promotion.as_ref().unwrap().target_server_uuid, server("pdx"));
 }
 
-/// The takeover's own timeout is in whole seconds, rounded up. spec: PF-DFY-03
+/// The takeover's timeout is one second more than the target needed to catch up, up to `maxSyncWait` rounded up. spec: PF-DFY-03
 #[test]
 fn the_takeovers_timeout_is_rounded_up() {
-    for (milliseconds, seconds) in [(1000, 1), (1001, 2), (1500, 2), (29_999, 30)] {
+    for (milliseconds, waited, seconds) in [
+        (30_000, 0, 1),
+        (1000, 5, 1),
+        (1001, 5, 2),
+        (29_999, 5, 6),
+        (29_999, 29, 30),
+    ] {
         let mut world = World::at_phase(Phase::PromotingDragonfly);
+        world.run_mut().dragonfly.as_mut().unwrap().sync_wait_seconds = Some(waited);
         let settings = &mut world.run_mut().settings;
         settings.dragonfly.as_mut().unwrap().max_sync_wait = ConfigDuration::new(Duration::from_millis(milliseconds));
         let Command::TakeOverCache(command) = world.command() else {
@@ -71,6 +81,29 @@ fn the_takeovers_timeout_is_rounded_up() {
         };
         assert_eq!(command.timeout_seconds, seconds, "{milliseconds} ms");
     }
+}
+
+/// A run that admission let go without its cache has no cache phases, and reports no loss. spec: X-CCH-02
+#[test]
+fn a_skipped_cache_is_not_waited_for() {
+    let mut world = World::with_cache(Proceed);
+    world.annotate("pdx");
+    let granted = facts::granted_but(|grant| grant.cache_skip_reason = Some("it is not running".to_owned()));
+    world.tell_all([granted, facts::fenced()]);
+    assert!(
+        !world
+            .commands()
+            .iter()
+            .any(|command| matches!(command, Command::SyncCache(_)))
+    );
+    world.tell_all([facts::drained(), facts::caught_up()]);
+    assert_eq!(world.phase(), Phase::Promoting);
+    let cache = world.run().dragonfly.as_ref().unwrap();
+    assert_eq!(
+        (cache.sessions, cache.reason),
+        (None, Some(Reason::DragonflySyncTimeout))
+    );
+    assert_eq!(world.count(bloodraven_types::EventReason::DragonflySyncTimedOut), 1);
 }
 
 /// A group without a cache at acceptance has no cache phases. spec: PF-DFY-01

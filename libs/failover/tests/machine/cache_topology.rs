@@ -1,14 +1,14 @@
 //! The caches beside the runs: who leads, what is attached, and what is never set free.
 
-use bloodraven_failover::cache_topology::CacheLook::{Gone, Loading, Refused, Seen};
+use bloodraven_failover::cache_topology::CacheLook::{Gone, Loading, Refused};
 use bloodraven_failover::cache_topology::{CacheAction, CachePlan, LeadCause};
 use bloodraven_types::cache::{CachePhase, CachePromotion, CacheSiteRole};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::record::TakeoverMethod;
-use bloodraven_types::{EventReason, Group, Phase, RunId, StepState};
+use bloodraven_types::{EventReason, Group, Phase, Reason, RunId, StepState};
 
-use crate::kit::caches::{Caches, followed, lead, master, replica, silent, with_keys};
-use crate::kit::{FRA, IAD, PDX, World, at, facts, groups, site};
+use crate::kit::caches::{Caches, followed, lead, master, reasons, replica, restarted, silent, with, with_keys};
+use crate::kit::{FRA, IAD, PDX, World, facts, groups, site};
 
 /// One leads, the others follow, the Service leads to the one, and nothing is done.
 #[test]
@@ -81,9 +81,14 @@ fn a_switch_is_followed() {
     assert_eq!(Caches::traffic(&plan), [PDX]);
     assert_eq!(plan.cut, [site(IAD)]);
     let plan = caches.look();
-    assert_eq!(plan.cut, []);
     // The other one still follows the old master, and is told.
     assert!(matches!(plan.action, Some(CacheAction::Follow { site: attached, .. }) if attached == site(FRA)));
+    let cuts: Vec<usize> = (0..3).map(|_| caches.look().cut.len()).collect();
+    assert_eq!(
+        cuts,
+        [1, 0, 0],
+        "a client may have reconnected before the Service changed"
+    );
 }
 
 /// A lost master is replaced by a site that may be promoted, and MySQL stays: one whose process is gone once that has lasted, one that
@@ -139,43 +144,40 @@ fn a_silent_master_keeps_the_role() {
     }
 }
 
-/// After a MySQL emergency a living cache is moved by a takeover, with its own budget, and asked for once. spec: PF-TOP-08
+/// After a MySQL emergency a living cache is moved by a short takeover, which is repeated less and less often. spec: PF-TOP-08
 #[test]
 fn the_cache_follows_the_primary() {
     let mut caches = Caches::new().mysql_moved();
-    let take_over = CacheAction::TakeOver {
+    let take_over = |timeout_seconds| CacheAction::TakeOver {
         source: site(IAD),
         target: site(PDX),
         method: TakeoverMethod::ReplTakeover,
-        timeout_seconds: 30,
+        timeout_seconds,
     };
-    assert_eq!(caches.looks(3).action, Some(take_over));
-    for state in [StepState::Intended, StepState::Failed] {
+    assert_eq!(caches.looks(3).action, Some(take_over(1)));
+    // The failover was at -5: the attempts are at 3, 25 and 57.
+    for (state, looks) in [(StepState::Intended, 22), (StepState::Failed, 32)] {
         caches.group.status.dragonfly.as_mut().unwrap().promotion = Some(CachePromotion {
             source: Some(site(IAD)),
             target: site(PDX),
             method: Some(TakeoverMethod::ReplTakeover),
             state,
-            intent_time: at(3),
+            intent_time: caches.now(),
             detail: String::new(),
         });
-        assert_eq!(caches.looks(10).action, None, "it is never asked for again");
+        assert_eq!(caches.looks(looks).action, Some(take_over(5)));
     }
-    groups::failed_over(&mut caches.group, PDX, 4);
-    assert!(caches.looks(3).action.is_some(), "a later failover is another matter");
 }
 
-/// What a planned failover could not move stays where it is: there is one takeover a run. spec: PF-DFY-04
+/// A cache that a planned failover left behind follows the primary, once the failed takeover cannot be under way any more.
+/// spec: PF-DFY-04, PF-TOP-08
 #[test]
-fn what_a_run_left_behind_stays() {
-    let mut run = World::at_phase(Phase::WaitingForDragonflySync);
-    run.tell_all([
-        facts::cache_failed(bloodraven_types::Reason::DragonflySyncTimeout),
-        facts::promoted(),
-        facts::published(),
-    ]);
-    let plan = Caches::new().moved_by(&run).rests(CachePhase::Ready);
-    assert!(plan.status.message.contains("left the cache at"), "people are told why");
+fn what_a_run_left_behind_follows_later() {
+    let mut caches = Caches::settled().moved_by(facts::cache_failed(Reason::DragonflyPromotionFailed));
+    let plan = caches.rests(CachePhase::Ready);
+    assert!(plan.status.message.contains("is tried again at"), "{plan:?}");
+    let action = (0..20).find_map(|_| caches.look().action);
+    assert!(matches!(action, Some(CacheAction::TakeOver { .. })), "{action:?}");
 }
 
 /// No cache copies the emptiness of a master that took over, died and is back empty over what the others have of the history before, which is all
@@ -190,19 +192,12 @@ fn an_empty_master_wipes_no_earlier_history() {
         .is(FRA, replica(IAD, false, "one", 100))
         .rests(CachePhase::Degraded);
 
-    let mut caches = Caches::new()
-        .moved_by(&taken_over())
-        .is(IAD, master(4, "old", 40))
-        .is(PDX, fresh());
+    let mut caches = Caches::settled()
+        .moved_by(facts::cache_taken_over())
+        .is(IAD, restarted(master(4, "old", 40)))
+        .is(PDX, restarted(fresh()));
     caches = caches.is(FRA, replica(IAD, false, "one", 100));
     assert_eq!(Caches::traffic(&caches.waits_for_a_human()), [PDX]);
-}
-
-/// A planned run that moved the cache too.
-fn taken_over() -> World {
-    let mut run = World::at_phase(Phase::PromotingDragonfly);
-    run.tell_all([facts::cache_taken_over(), facts::promoted(), facts::published()]);
-    run
 }
 
 /// An old master that is back, empty, before the first look since the takeover: the cache that took over leads, whether the run's record says so or
@@ -216,7 +211,9 @@ fn an_old_master_that_is_back_at_once_changes_nothing() {
     assert_eq!(plan.status.active_site, Some(site(PDX)));
     assert_eq!(Caches::traffic(&plan), [PDX]);
 
-    let caches = Caches::new().moved_by(&taken_over()).is(IAD, master(0, "fresh", 0));
+    let caches = Caches::new()
+        .moved_by(facts::cache_taken_over())
+        .is(IAD, master(0, "fresh", 0));
     let mut by_the_record = caches.is(PDX, master(0, "two", 0)).is(FRA, with_keys(old, Some(0)));
     assert_eq!(by_the_record.look().status.active_site, Some(site(PDX)));
 }
@@ -237,8 +234,8 @@ fn a_restart_with_nothing_to_lose_is_followed() {
 /// A second master with data is left to people: told once, its clients cut, no traffic, and its data stays.
 #[test]
 fn a_stale_master_is_left_to_people() {
-    let mut caches = Caches::new().is(PDX, master(4, "old", 40));
-    let plan = caches.look();
+    let mut caches = Caches::settled().is(PDX, master(4, "old", 40));
+    let plan = caches.looks(2);
     assert_eq!(Caches::role(&plan, PDX), CacheSiteRole::StaleMaster);
     assert_eq!(plan.cut, [site(PDX)]);
     let told = |(reason, _): &(EventReason, String)| *reason == EventReason::DragonflyStaleMasterDetected;
@@ -248,6 +245,14 @@ fn a_stale_master_is_left_to_people() {
         assert_eq!((&plan.action, plan.events.len(), plan.cut.len()), (&None, 0, 0));
         assert_eq!(Caches::traffic(&plan), [IAD]);
     }
+    let mut caches = caches.is(IAD, silent());
+    assert_eq!(
+        Caches::traffic(&caches.looks(5)),
+        [IAD],
+        "it does not replace a silent master"
+    );
+    let mut caches = caches.is(IAD, replica(PDX, true, "old", 40));
+    assert_eq!(Caches::traffic(&caches.look()), [PDX], "an administrator may choose it");
 }
 
 /// While a run, a hold or another actor owns the group, nothing is done and no label is touched. spec: PF-HLD-02, PF-CLM-02
@@ -305,26 +310,31 @@ fn a_cache_that_does_not_come_back_is_named() {
     }
 }
 
-/// A Dragonfly that would copy the emptiness of a restarted master is named, and one that would not is not. report: B66
+/// An engine that is too old is named, and nothing is changed on caches that another program manages. spec: X-CCH-03
 #[test]
-fn an_unprotected_replica_is_named() {
-    let mut look = replica(IAD, true, "one", 100);
-    if let Seen(seen) = &mut look {
-        seen.survives_master_restart = false;
-    }
-    let mut caches = Caches::new().is(PDX, look);
-    let plan = caches.look();
-    assert_eq!(plan.status.phase, CachePhase::Ready);
-    let [(EventReason::DragonflyReplicaUnprotected, message)] = plan.events.as_slice() else {
-        panic!("{:?}", plan.events)
-    };
-    assert!(
-        message.contains("--break_replication_on_master_restart=true"),
-        "{message}"
-    );
-    let told = plan.status.sites.iter().filter(|site| site.message.is_some());
-    assert_eq!(told.map(|site| site.name.as_str()).collect::<Vec<_>>(), [PDX]);
-    assert!(caches.look().events.is_empty(), "it is told once");
+fn caches_that_cannot_be_managed_are_degraded() {
+    let old = with(replica(IAD, true, "one", 100), |seen| {
+        seen.observation.version = "df-v1.34.2".to_owned()
+    });
+    let plan = Caches::new().is(PDX, old).rests(CachePhase::Degraded);
+    assert!(plan.status.message.contains("upgrade to 1.37"), "{plan:?}");
+
+    let monitored = with(replica(IAD, false, "one", 100), |seen| {
+        seen.manager = Some("Sentinel".to_owned())
+    });
+    let plan = Caches::new()
+        .is(IAD, Gone)
+        .is(PDX, monitored)
+        .rests(CachePhase::Degraded);
+    assert!(plan.status.message.contains("Sentinel also manages"), "{plan:?}");
+    assert_eq!(reasons(&plan), []);
+}
+
+/// A replica of a replica has the master's data and cannot take over, so it is attached to the master. spec: X-VK-01
+#[test]
+fn a_chain_is_flattened() {
+    let mut caches = Caches::new().is(FRA, replica(PDX, true, "one", 100));
+    assert_eq!(followed(&caches.looks(2)), Some(IAD));
 }
 
 /// The role moved from `iad` to `pdx`, whose cache was then started again as it was first configured, following `iad`: each follows another

@@ -15,6 +15,7 @@ mod absence;
 mod admission;
 mod authority;
 mod cache;
+mod cache_restarts;
 mod cache_topology;
 mod candidates;
 mod claim;

@@ -26,6 +26,11 @@ pub fn rights_inquiry(program: &str) -> String {
     format!("{INQUIRY}.{VERSION}.{program}.rights")
 }
 
+/// Where the dragonfly promoter is asked whether a cache can move.
+pub fn cache_inquiry() -> String {
+    format!("{INQUIRY}.{VERSION}.dragonfly-promoter.cache")
+}
+
 /// Where a group's topology manager is asked what the server of a site does now.
 pub fn site_inquiry(group: &GroupKey) -> String {
     of_group(&format!("{INQUIRY}.{VERSION}.{MANAGER}.site"), &GroupTokens::of(group))

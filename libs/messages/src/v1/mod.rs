@@ -27,7 +27,7 @@ mod subject;
 pub use asyncapi::asyncapi;
 pub use codec::{DecodeError, EncodeError, decode, encode};
 pub use id::MessageId;
-pub use inquiry::{manager_presence, program_presence, rights_inquiry, site_inquiry};
+pub use inquiry::{cache_inquiry, manager_presence, program_presence, rights_inquiry, site_inquiry};
 pub use message::{EmergencyRecord, GroupRecord, LARGEST_SET_BYTES, LeftOut, Message, Payload};
 pub use names::{COMMANDS, FACTS, Kind, RECORDS, emergency_record_name, record_name};
 pub use parts::{PARTS, Part, Role};

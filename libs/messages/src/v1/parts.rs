@@ -49,6 +49,7 @@ pub static PARTS: [Part; 9] = [
         facts: &[
             "granted",
             "waiting",
+            "refused",
             "primary-lost",
             "primary-back",
             "lease-revoked",
@@ -124,7 +125,7 @@ mod tests {
     use super::*;
     use crate::v1::{COMMANDS, FACTS};
 
-    /// Every command is carried out by one program, and every fact but the one that only earlier releases told has a teller.
+    /// Every command is carried out by one program, and every fact has a program that tells it.
     #[test]
     fn every_name_has_a_program() {
         let carried_out: Vec<_> = PARTS.iter().flat_map(|part| part.commands).copied().collect();
@@ -133,8 +134,8 @@ mod tests {
             carried_out.into_iter().collect::<BTreeSet<_>>(),
             BTreeSet::from(COMMANDS)
         );
-        let mut told: BTreeSet<_> = PARTS.iter().flat_map(|part| part.facts).copied().collect();
-        assert!(told.insert("refused"));
+        let told: BTreeSet<_> = PARTS.iter().flat_map(|part| part.facts).copied().collect();
+
         assert_eq!(told, BTreeSet::from(FACTS));
     }
 }

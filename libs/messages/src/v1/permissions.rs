@@ -5,7 +5,7 @@
 
 use std::fmt::{self, Write as _};
 
-use super::inquiry::{of_every_group, program_presence, rights_inquiry};
+use super::inquiry::{cache_inquiry, of_every_group, program_presence, rights_inquiry};
 use super::names::Kind;
 use super::parts::{PARTS, Part, Role};
 use super::subject::{STREAM, SubjectFilter, encode_token};
@@ -62,6 +62,9 @@ impl Part {
         if self.role != Role::Reader {
             hears.push(rights_inquiry(self.program));
         }
+        if self.commands.contains(&"sync-cache") {
+            hears.push(cache_inquiry());
+        }
         match self.role {
             Role::Requester => {}
             Role::Recorder => {
@@ -81,7 +84,9 @@ impl Part {
         }
         if self.role == Role::Manager {
             permissions.subscribe.extend(of_every_group());
-            permissions.publish.extend([program_presence("*"), rights_inquiry("*")]);
+            permissions
+                .publish
+                .extend([program_presence("*"), rights_inquiry("*"), cache_inquiry()]);
         }
         permissions
     }
@@ -212,7 +217,8 @@ mod tests {
                 &["fencer", "promoter"],
             ),
             ("bloodraven.v1.default.orders.fact.requested", &["admission"]),
-            ("bloodraven.v1.default.orders.fact.refused", &[]),
+            ("bloodraven.v1.default.orders.fact.refused", &["topology-manager"]),
+            ("bloodraven.inquiry.v1.dragonfly-promoter.cache", &["topology-manager"]),
             ("_INBOX.fencer.1", &[]),
         ] {
             assert_eq!(who_publishes(subject), expected, "{subject}");

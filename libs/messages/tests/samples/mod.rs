@@ -110,6 +110,7 @@ fn facts() -> Vec<Fact> {
             warnings: Vec::new(),
             remarks: Vec::new(),
             time: None,
+            cache_skip_reason: None,
         }),
         Fact::Waiting(Waiting {
             reason: WaitReason::TargetLagging,
@@ -153,11 +154,13 @@ fn facts() -> Vec<Fact> {
         Fact::CacheTakenOver(CacheTakenOver {
             target_offset: None,
             method: None,
+            replication_id: None,
         }),
         Fact::CacheFailed(CacheFailed {
             reason: Reason::ForeignWritable,
             detail: "no answer".to_owned(),
             deferred: false,
+            data_intact: false,
         }),
         Fact::Promoted(Promoted {
             target_server_uuid: target_uuid(),
@@ -380,6 +383,7 @@ fn full_run() -> PlannedFailover {
             wait_detail: Some("pdx is 12s behind".to_owned()),
             defer_reason: Some(DeferReason::CooldownActive),
             retry_time: Some(at(60)),
+            cache_skip_reason: None,
         },
         fence: Some(Fence {
             state: StepState::Applied,

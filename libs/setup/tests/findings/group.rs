@@ -325,3 +325,37 @@ fn clocks_and_severities() {
     assert_eq!(worst(&[Finding::note("a"), apart]), Some(Severity::Warning));
     assert_eq!(worst(&[]), None);
 }
+
+/// A degraded cache and a Dragonfly without its protective flag are errors, and flags that cannot be seen are a note. spec: X-CCH-03
+#[test]
+fn unsafe_caches_are_found() {
+    let with_caches = |phase: &str| {
+        group(|stored| {
+            let site = |name| json!({ "name": name, "role": "replica", "reachable": true, "ready": true, "engine": "dragonfly" });
+            stored["spec"]["dragonfly"] = json!({ "enabled": true });
+            stored["status"]["dragonfly"] =
+                json!({ "enabled": true, "phase": phase, "message": "no master", "sites": [site("pdx")] });
+        })
+    };
+    for (phase, is_protected, expected) in [
+        ("Ready", Some(true), None),
+        ("Ready", Some(false), Some((Severity::Error, "erases its sessions"))),
+        (
+            "Ready",
+            None,
+            Some((Severity::Note, "break_replication_on_master_restart")),
+        ),
+        ("Degraded", Some(true), Some((Severity::Error, "no master"))),
+    ] {
+        let mut objects = sound();
+        objects
+            .protected_caches
+            .extend(is_protected.map(|is_protected| (SiteName::new("pdx"), is_protected)));
+        let found = judge_group(&with_caches(phase), &objects, now());
+        assert_eq!(worst(&found), expected.map(|(severity, _)| severity), "{found:?}");
+        assert!(
+            expected.is_none_or(|(_, words)| found[0].detail.contains(words)),
+            "{found:?}"
+        );
+    }
+}

@@ -56,6 +56,7 @@ pub(super) async fn serve(role: ProcessContext, inbox: Inbox, changes: Inbox) {
         gate: Default::default(),
         memory: Default::default(),
     };
+    ctx.cache.state().promoter = Some(ctx.gate.clone());
     let promoter = Promoter {
         world: role.world.clone(),
         work: DragonflyPromoter(ctx.clone()),

@@ -219,7 +219,9 @@ impl WorldState {
                 OnApi::DnsFails(_) => self.published.dns_fails = false,
             },
             What::Server(site, what) => self.settle_server(site, what),
-            What::Cache(site, OnCache::BackAsConfigured(_)) => self.caches().come_back_as_configured(site, SOURCE),
+            What::Cache(site, OnCache::BackAsConfigured(_)) => {
+                self.caches().come_back_as_configured(site, SOURCE, self.now())
+            }
             What::Cache(site, _) => self.settle_cache(site),
             What::Object(what) => match what {
                 OnObject::Demoted(site, _) => self.edit(|group| set_role(group, site, SiteRole::PrimaryCandidate)),

@@ -19,9 +19,9 @@ pub use spec::{
     SplitBrainPolicySpec, WriteLeaseSpec,
 };
 pub use status::{
-    ClaimKind, ClaimStatus, Condition, DEGRADED_CONDITION, FailoverRecord, GroupStatus, HELD_CONDITION,
-    PlannedFailoverHold, READY_CONDITION, SemiSyncInForce, SemiSyncStatus, SiteStatus, UnattributedFence,
-    UnconfirmedPromotion,
+    CACHE_READY_CONDITION, ClaimKind, ClaimStatus, Condition, DEGRADED_CONDITION, FailoverRecord, GroupStatus,
+    HELD_CONDITION, PlannedFailoverHold, READY_CONDITION, SemiSyncInForce, SemiSyncStatus, SiteStatus,
+    UnattributedFence, UnconfirmedPromotion,
 };
 
 /// One read of one `MysqlFailoverGroup`.

@@ -236,6 +236,10 @@ pub struct DragonflyAuthSpec {
     #[serde(default = "default_password_key")]
     #[schemars(length(min = 1, max = 253))]
     pub password_key: String,
+    /// The ACL user that the password belongs to; by default the server's `default` user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub username: Option<String>,
 }
 
 fn default_password_key() -> String {
@@ -246,7 +250,7 @@ fn default_password_key() -> String {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DragonflyPlannedFailoverSpec {
-    /// How long the target cache may take, 1s to 10m.
+    /// How long a target cache that is making progress may take, 1s to 10m.
     pub max_sync_wait: ConfigDuration,
     /// What to do when it takes longer.
     pub on_sync_timeout: OnSyncTimeout,

@@ -356,6 +356,9 @@ pub const READY_CONDITION: &str = "Ready";
 /// The condition that something is wrong with the sites.
 pub const DEGRADED_CONDITION: &str = "Degraded";
 
+/// The condition that one cache is the master and all others replicate from it.
+pub const CACHE_READY_CONDITION: &str = "CacheReady";
+
 /// A standard Kubernetes condition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

@@ -58,15 +58,15 @@ vocabulary!(
         DragonflyPromotionFailed,
         /// A cache promotion could not be started yet.
         DragonflyPromotionDeferred,
-        /// The target cache did not reach the source's offset in time.
+        /// The target cache was not ready before the fence, or did not reach the source's offset in time.
         DragonflySyncTimedOut,
-        /// A cache leads without all that its old master had.
+        /// A cache master has failed or restarted, and sessions may be lost.
         DragonflySessionsLost,
-        /// A second cache takes writes and holds data.
+        /// A second cache accepts writes and holds data, and is not attached automatically.
         DragonflyStaleMasterDetected,
         /// A cache was made a replica of the leading one.
         DragonflyOldSiteReconfigured,
-        /// A replica would lose its data to a master that comes back empty.
+        /// A Dragonfly replica has copied a restarted master, so it lacks `--break_replication_on_master_restart`.
         DragonflyReplicaUnprotected,
         /// A cache does not follow the leading one and has not come back; the message says what to do about it.
         CacheNotRejoined,

@@ -192,7 +192,7 @@ vocabulary!(
         TargetNotPromotable,
         /// The target is the active site.
         AlreadyActive,
-        /// The target is no healthy read-only replica.
+        /// The target is no healthy read-only replica, or its cache cannot take over and `onSyncTimeout` is `Fail`.
         TargetUnhealthy,
         /// The target is in a keyring rotation.
         KeyringRotation,

@@ -4,33 +4,35 @@ use std::collections::BTreeMap;
 
 use bloodraven_failover::cache_topology::CacheLook::{Seen, Silent};
 use bloodraven_failover::cache_topology::{CacheAction, CacheLook, CacheLooks, CachePlan, CacheTopology, LeadCause};
-use bloodraven_types::Group;
 use bloodraven_types::cache::{
-    CacheEngine, CacheLink, CacheObservation, CachePhase, CacheRole, CacheSiteRole, DragonflyStatus,
+    CacheEngine, CacheLink, CacheObservation, CachePhase, CacheReport, CacheRole, CacheSiteRole, DragonflyStatus,
 };
 use bloodraven_types::group::SiteCacheSpec;
 use bloodraven_types::words::OnSyncTimeout::Proceed;
+use bloodraven_types::{EventReason, Fact, Group, Phase, Timestamp};
 
-use super::{FRA, IAD, PDX, World, at, groups, site};
+use super::{FRA, IAD, PDX, World, at, facts, groups, site};
 
 /// The group `orders` with a cache at three sites, `iad` leading with history `one`.
 pub(crate) struct Caches {
     pub(crate) group: Group,
-    looks: CacheLooks,
+    pub(crate) looks: CacheLooks,
     topology: CacheTopology,
     now: i64,
 }
 
 pub(crate) fn cache(role: CacheRole, keys: u64, history: &str, offset: u64) -> CacheLook {
-    Seen(CacheObservation {
+    let mut report = CacheReport::from(CacheObservation {
         engine: CacheEngine::Dragonfly,
         version: "df-v1.40.1".to_owned(),
-        survives_master_restart: matches!(role, CacheRole::Replica(_)),
+        survives_master_restart: false,
         role,
         replication_id: Some(history.to_owned()),
         offset: Some(offset),
         keys: Some(keys),
-    })
+    });
+    report.start_time = Some(at(-1000));
+    Seen(Box::new(report))
 }
 
 pub(crate) fn master(keys: u64, history: &str, offset: u64) -> CacheLook {
@@ -50,11 +52,25 @@ pub(crate) fn replica(of: &str, up: bool, history: &str, offset: u64) -> CacheLo
 }
 
 /// The same cache with this many keys, or one that does not say how many.
-pub(crate) fn with_keys(mut look: CacheLook, keys: Option<u64>) -> CacheLook {
+pub(crate) fn with_keys(look: CacheLook, keys: Option<u64>) -> CacheLook {
+    with(look, |seen| seen.observation.keys = keys)
+}
+
+/// The same cache in a process that has just started.
+pub(crate) fn restarted(look: CacheLook) -> CacheLook {
+    with(look, |seen| seen.start_time = Some(at(0)))
+}
+
+pub(crate) fn with(mut look: CacheLook, change: impl FnOnce(&mut CacheReport)) -> CacheLook {
     if let Seen(seen) = &mut look {
-        seen.keys = keys;
+        change(seen);
     }
     look
+}
+
+/// The reasons of a plan's Events.
+pub(crate) fn reasons(plan: &CachePlan) -> Vec<EventReason> {
+    plan.events.iter().map(|(reason, _)| *reason).collect()
 }
 
 pub(crate) fn silent() -> CacheLook {
@@ -95,6 +111,17 @@ impl Caches {
             .is(FRA, follows())
     }
 
+    /// The same after one look, so that the status knows each site's process.
+    pub(crate) fn settled() -> Self {
+        let mut caches = Self::new();
+        caches.look();
+        caches
+    }
+
+    pub(crate) fn now(&self) -> Timestamp {
+        at(self.now)
+    }
+
     /// Who led at the last look, and with which history.
     pub(crate) fn known(&mut self, leads: &str, history: Option<&str>) {
         self.group.status.dragonfly = Some(Box::new(DragonflyStatus {
@@ -117,12 +144,14 @@ impl Caches {
         self
     }
 
-    /// The same by a planned run.
-    pub(crate) fn moved_by(mut self, run: &World) -> Self {
-        self.group
-            .status
-            .planned_failover
-            .clone_from(&run.group.status.planned_failover);
+    /// The same by a planned run whose takeover ended with this fact.
+    pub(crate) fn moved_by(mut self, takeover: Fact) -> Self {
+        let mut run = World::at_phase(Phase::WaitingForDragonflySync);
+        run.group.status.dragonfly = self.group.status.dragonfly.take();
+        run.tell_all([facts::cache_offset(Some(100)), facts::cache_synced(100)]);
+        run.tell_all([takeover, facts::promoted(), facts::published()]);
+        self.group.status.planned_failover = run.group.status.planned_failover;
+        self.group.status.dragonfly = run.group.status.dragonfly;
         self.mysql_moved()
     }
 
@@ -154,7 +183,7 @@ impl Caches {
     /// People are told that they have to say which data counts.
     pub(crate) fn waits_for_a_human(&mut self) -> CachePlan {
         let plan = self.rests(CachePhase::Degraded);
-        assert!(plan.status.message.contains("a human must say"), "{plan:?}");
+        assert!(plan.status.message.contains("choose one"), "{plan:?}");
         plan
     }
 

@@ -31,6 +31,7 @@ pub(crate) fn granted_but(change: impl FnOnce(&mut Granted)) -> Fact {
         warnings: Vec::new(),
         remarks: Vec::new(),
         time: None,
+        cache_skip_reason: None,
     };
     change(&mut grant);
     Fact::Granted(grant)
@@ -126,6 +127,7 @@ pub(crate) fn cache_taken_over() -> Fact {
     Fact::CacheTakenOver(CacheTakenOver {
         target_offset: Some(81_723),
         method: None,
+        replication_id: Some("two".to_owned()),
     })
 }
 
@@ -134,6 +136,7 @@ pub(crate) fn cache_failed(reason: Reason) -> Fact {
         reason,
         detail: "as told".to_owned(),
         deferred: false,
+        data_intact: false,
     })
 }
 

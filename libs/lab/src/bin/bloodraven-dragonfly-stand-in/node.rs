@@ -2,94 +2,64 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
+use std::io::ErrorKind;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
-use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot};
+use tokio::sync::Mutex as AsyncMutex;
 use tokio_util::sync::CancellationToken;
 
+use crate::clients::Client;
+use crate::master::Replica;
+use crate::replica::Link;
+use crate::resp::Parts;
 use crate::settings::Settings;
+use crate::store::{Change, DATABASES, Store, now};
 
-/// A change on its way to the replicas, or to a replica's data.
-pub(crate) type Change = (u64, Vec<Vec<u8>>);
+/// The offset at which a journal starts.
+pub(crate) const FIRST_OFFSET: u64 = 1;
 
 /// The server.
 pub(crate) struct Node {
+    /// One for the life of the process: a server that becomes a master again shows the same id as before.
+    pub(crate) replication_id: String,
+    pub(crate) started: Instant,
+    /// Held during a takeover or a role change. `INFO`, `ROLE` and `CLIENT LIST` wait for it, as on the real server.
+    pub(crate) role_change: AsyncMutex<()>,
+    /// Makes the process exit with status 0, without a snapshot.
+    pub(crate) exit: CancellationToken,
     settings: Mutex<Settings>,
     state: Mutex<State>,
-    /// The task that changes the role holds it; looks at the role of a promoting replica wait for it, as on the real server.
-    pub(crate) role_change: AsyncMutex<()>,
-    ids: AtomicU64,
+    client_ids: AtomicU64,
 }
 
-/// What is known and kept.
+/// Everything that changes while the server runs.
+#[derive(Default)]
 pub(crate) struct State {
-    pub(crate) data: BTreeMap<Vec<u8>, Vec<u8>>,
-    pub(crate) role: Role,
-    pub(crate) replication_id: String,
-    pub(crate) lsn: u64,
-    /// Locked for the replica that takes over: nothing is served any more.
+    pub(crate) store: Store,
+    /// The link to the master; a master has none.
+    pub(crate) link: Option<Link>,
+    /// The journal's offset. There is no journal, and writes are not counted, until a replica attaches or a promotion.
+    pub(crate) journal: Option<u64>,
+    /// Locked for the replica that takes over: only `PING` and administrative commands are served.
     pub(crate) taken_over: bool,
-    pub(crate) replicas: BTreeMap<u64, ReplicaView>,
-    clients: BTreeMap<u64, Client>,
-}
-
-/// What the server does.
-pub(crate) enum Role {
-    Master,
-    Replica(Link),
-}
-
-/// A replica's link.
-pub(crate) struct Link {
-    pub(crate) host: String,
-    pub(crate) port: u16,
-    pub(crate) up: bool,
-    pub(crate) syncing: bool,
-    /// The master's id, once it has been seen; the data is of its history.
-    pub(crate) master_id: Option<String>,
-    /// Present once the first synchronisation is done.
-    pub(crate) offset: Option<u64>,
-    pub(crate) takeovers: mpsc::Sender<TakeoverRequest>,
-    /// Ends the link.
-    pub(crate) end: CancellationToken,
-}
-
-/// A takeover to be asked for over the link: seconds, and where the master's answer goes.
-pub(crate) type TakeoverRequest = (u64, oneshot::Sender<Result<(), String>>);
-
-/// A replica as its master sees it.
-pub(crate) struct ReplicaView {
-    pub(crate) host: String,
-    pub(crate) port: u16,
-    pub(crate) acknowledged: u64,
-    pub(crate) changes: mpsc::UnboundedSender<Change>,
-}
-
-/// A connection.
-#[derive(Clone)]
-pub(crate) struct Client {
-    pub(crate) id: u64,
-    pub(crate) address: String,
-    pub(crate) cut: CancellationToken,
+    /// By session number.
+    pub(crate) replicas: BTreeMap<u64, Replica>,
+    pub(crate) last_session: u64,
+    pub(crate) clients: BTreeMap<u64, Arc<Client>>,
 }
 
 impl Node {
     pub(crate) fn new(settings: Settings) -> Self {
-        let state = State {
-            data: BTreeMap::new(),
-            role: Role::Master,
-            replication_id: fresh_id(),
-            lsn: 0,
-            taken_over: false,
-            replicas: BTreeMap::new(),
-            clients: BTreeMap::new(),
-        };
         Self {
-            settings: Mutex::new(settings),
-            state: Mutex::new(state),
+            replication_id: random_id(),
+            started: Instant::now(),
             role_change: AsyncMutex::new(()),
-            ids: AtomicU64::new(1),
+            exit: CancellationToken::new(),
+            settings: Mutex::new(settings),
+            state: Mutex::default(),
+            client_ids: AtomicU64::new(1),
         }
     }
 
@@ -101,90 +71,88 @@ impl Node {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn next_id(&self) -> u64 {
-        self.ids.fetch_add(1, Ordering::Relaxed)
+    pub(crate) fn next_client_id(&self) -> u64 {
+        self.client_ids.fetch_add(1, Ordering::Relaxed)
     }
 
-    pub(crate) fn admit(&self, address: String) -> Client {
-        let client = Client {
-            id: self.next_id(),
-            address,
-            cut: CancellationToken::new(),
-        };
-        self.state().clients.insert(client.id, client.clone());
-        client
-    }
-
-    pub(crate) fn dismiss(&self, id: u64) {
-        self.state().clients.remove(&id);
-    }
-
-    pub(crate) fn clients(&self) -> Vec<Client> {
-        self.state().clients.values().cloned().collect()
-    }
-
-    /// A snapshot is loaded at the start, however old it is (danger C).
-    pub(crate) fn load_snapshot(&self) {
-        let Some(path) = self.settings().snapshot.clone() else {
-            return;
-        };
-        let Ok(bytes) = std::fs::read(&path) else { return };
-        if let Ok(pairs) = serde_json::from_slice::<Vec<(Vec<u8>, Vec<u8>)>>(&bytes) {
-            println!("loaded {} keys from {}", pairs.len(), path.display());
-            self.state().data = pairs.into_iter().collect();
-        }
-    }
-
-    /// `SAVE`.
-    pub(crate) fn save_snapshot(&self) -> std::io::Result<()> {
-        let Some(path) = self.settings().snapshot.clone() else {
+    /// Loads the snapshot, however old it is (danger C).
+    pub(crate) fn load_snapshot(&self) -> std::io::Result<()> {
+        let Some(path) = self.settings().snapshot_path() else {
             return Ok(());
         };
-        let pairs: Vec<(Vec<u8>, Vec<u8>)> = self.state().data.clone().into_iter().collect();
-        std::fs::write(path, serde_json::to_vec(&pairs)?)
+        let records: Vec<Parts> = match std::fs::read(&path) {
+            Ok(bytes) => serde_json::from_slice(&bytes)?,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            Err(error) => return Err(error),
+        };
+        println!("loaded {} keys from {}", records.len(), path.display());
+        let mut state = self.state();
+        for change in records.iter().filter_map(|record| Change::decode(record)) {
+            state.store.apply(change);
+        }
+        Ok(())
     }
 
-    /// From now on a master with what it has; the link is ended.
-    pub(crate) fn lead(&self) {
-        let mut state = self.state();
-        if let Role::Replica(link) = &state.role {
-            link.end.cancel();
-            state.lsn = state.lsn.max(link.offset.unwrap_or_default());
-            state.replication_id = fresh_id();
-            state.role = Role::Master;
+    /// Replaces the snapshot atomically, so that a kill during the write leaves the previous one.
+    pub(crate) fn save_snapshot(&self) -> std::io::Result<()> {
+        let path = self.settings().snapshot_path();
+        let path = path.ok_or_else(|| std::io::Error::other("filename is not specified"))?;
+        let temporary = path.with_added_extension("tmp");
+        std::fs::write(&temporary, serde_json::to_vec(&self.state().store.dump())?)?;
+        std::fs::rename(temporary, path)
+    }
+
+    /// A clean stop saves whatever the server holds, also on a replica that has never synchronised.
+    pub(crate) fn save_at_exit(&self) -> std::io::Result<()> {
+        if self.settings().snapshot_path().is_none() {
+            return Ok(());
         }
+        self.save_snapshot()
     }
 }
 
 impl State {
-    /// A client's write: to the data and to every replica.
-    pub(crate) fn write(&mut self, command: Vec<Vec<u8>>) {
-        self.lsn += 1;
-        let change = (self.lsn, command);
-        for replica in self.replicas.values() {
-            // A replica that is gone is taken off the list by its own task.
-            let _ = replica.changes.send(change.clone());
+    /// Applies a change and records it in the journal.
+    pub(crate) fn write(&mut self, change: Change) {
+        if let Some(offset) = &mut self.journal {
+            *offset += 1;
+            for replica in self.replicas.values() {
+                replica.send(change.encode());
+            }
         }
-        self.apply(&change.1);
+        self.store.apply(change);
     }
 
-    /// A change of the data.
-    pub(crate) fn apply(&mut self, command: &[Vec<u8>]) {
-        match command {
-            [name, key, value] if name == b"SET" => {
-                self.data.insert(key.clone(), value.clone());
-            }
-            [name, keys @ ..] if name == b"DEL" => keys.iter().for_each(|key| {
-                self.data.remove(key);
-            }),
-            [name] if name == b"FLUSHALL" => self.data.clear(),
-            _ => {}
+    pub(crate) fn delete_expired_keys(&mut self) {
+        if self.link.is_some() || self.taken_over {
+            return;
         }
+        let now = now();
+        for db in 0..DATABASES {
+            let expired = self.store.entries(db).filter(|(_, entry)| entry.is_expired(now));
+            let expired: Vec<_> = expired.map(|(key, _)| vec![key.clone()]).collect();
+            for keys in expired {
+                self.write(Change::Delete { db, keys });
+            }
+        }
+    }
+
+    /// Continues the master's offsets in this replica's own journal.
+    pub(crate) fn start_journal_at_link_offset(&mut self) {
+        if let Some(link) = &self.link {
+            self.journal = Some(link.offset.unwrap_or(FIRST_OFFSET));
+        }
+    }
+
+    /// Makes a replica a master with the data that it has, even in the middle of a full synchronisation.
+    pub(crate) fn promote(&mut self) {
+        self.start_journal_at_link_offset();
+        self.link = None;
     }
 }
 
-/// An id that no other history has: as random as the keys of the standard library's maps.
-fn fresh_id() -> String {
+/// Forty hexadecimal digits, as random as the keys of the standard library's maps.
+fn random_id() -> String {
     let random = || RandomState::new().build_hasher().finish();
     format!("{:016x}{:016x}{:08x}", random(), random(), std::process::id())
 }

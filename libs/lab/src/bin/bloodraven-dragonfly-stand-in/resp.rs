@@ -1,11 +1,26 @@
 //! The protocol's requests and replies, as far as they are needed.
 
 use std::io::{Error, ErrorKind};
+use std::str::FromStr;
 
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+
+pub(crate) const SYNTAX: &str = "ERR syntax error";
+pub(crate) const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
 
 /// The longest part of a request; a failover's tests need far less.
 const LONGEST: usize = 64 * 1024 * 1024;
+
+/// A request, or a message between a master and a replica.
+pub(crate) type Parts = Vec<Vec<u8>>;
+
+/// Both directions of a socket.
+pub(crate) struct Connection {
+    pub(crate) reader: BufReader<OwnedReadHalf>,
+    pub(crate) writer: OwnedWriteHalf,
+}
 
 /// A reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +31,25 @@ pub(crate) enum Reply {
     Bulk(Vec<u8>),
     Nil,
     Array(Vec<Reply>),
+    /// Several replies to one request.
+    Sequence(Vec<Reply>),
+}
+
+impl Connection {
+    pub(crate) fn new(stream: TcpStream) -> std::io::Result<Self> {
+        stream.set_nodelay(true)?;
+        let (reader, writer) = stream.into_split();
+        let reader = BufReader::new(reader);
+        Ok(Self { reader, writer })
+    }
+
+    pub(crate) async fn read(&mut self) -> std::io::Result<Option<Parts>> {
+        read_request(&mut self.reader).await
+    }
+
+    pub(crate) async fn write(&mut self, parts: &[Vec<u8>]) -> std::io::Result<()> {
+        write_parts(&mut self.writer, parts).await
+    }
 }
 
 impl Reply {
@@ -29,6 +63,26 @@ impl Reply {
 
     pub(crate) fn text(text: impl Into<String>) -> Self {
         Self::Bulk(text.into().into_bytes())
+    }
+
+    pub(crate) fn texts(texts: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self::Array(texts.into_iter().map(Self::text).collect())
+    }
+
+    pub(crate) fn count(number: impl TryInto<i64>) -> Self {
+        Self::Integer(number.try_into().unwrap_or(i64::MAX))
+    }
+
+    pub(crate) fn unknown_subcommand(command: &str, subcommand: &str) -> Self {
+        Self::Error(format!(
+            "ERR Unknown subcommand or wrong number of arguments for '{subcommand}'. Try {command} HELP."
+        ))
+    }
+
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.encode(&mut bytes);
+        bytes
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
@@ -46,12 +100,13 @@ impl Reply {
                 out.extend(format!("*{}\r\n", items.len()).bytes());
                 items.iter().for_each(|item| item.encode(out));
             }
+            Self::Sequence(replies) => replies.iter().for_each(|reply| reply.encode(out)),
         }
     }
 }
 
 /// Reads one request: an array of texts, or one line of words. `None` at the end of the stream.
-pub(crate) async fn read_request(read: &mut (impl AsyncBufRead + Unpin)) -> std::io::Result<Option<Vec<Vec<u8>>>> {
+pub(crate) async fn read_request(read: &mut (impl AsyncBufRead + Unpin)) -> std::io::Result<Option<Parts>> {
     let Some(line) = read_line(read).await? else {
         return Ok(None);
     };
@@ -85,22 +140,28 @@ async fn read_line(read: &mut (impl AsyncBufRead + Unpin)) -> std::io::Result<Op
     Ok(Some(line.trim_end().to_owned()))
 }
 
-/// Sends a reply.
-pub(crate) async fn write(write: &mut (impl AsyncWrite + Unpin), reply: &Reply) -> std::io::Result<()> {
-    let mut bytes = Vec::new();
-    reply.encode(&mut bytes);
-    write.write_all(&bytes).await
-}
-
 /// Sends a message of a replication link: an array of texts.
 pub(crate) async fn write_parts(write: &mut (impl AsyncWrite + Unpin), parts: &[Vec<u8>]) -> std::io::Result<()> {
     let items = parts.iter().cloned().map(Reply::Bulk).collect();
-    self::write(write, &Reply::Array(items)).await
+    write.write_all(&Reply::Array(items).to_bytes()).await
 }
 
 /// A part as text.
 pub(crate) fn text(part: &[u8]) -> String {
     String::from_utf8_lossy(part).into_owned()
+}
+
+/// A part as a keyword, which is case-insensitive.
+pub(crate) fn upper(part: &[u8]) -> String {
+    text(part).to_ascii_uppercase()
+}
+
+pub(crate) fn parse<T: FromStr>(part: &[u8]) -> Option<T> {
+    str::from_utf8(part).ok()?.parse().ok()
+}
+
+pub(crate) fn message<const N: usize>(words: [&str; N]) -> Parts {
+    words.map(|word| word.as_bytes().to_vec()).into()
 }
 
 fn invalid(what: &str) -> Error {

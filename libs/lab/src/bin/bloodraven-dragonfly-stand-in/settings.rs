@@ -1,8 +1,27 @@
-//! What the server is told at its start and by `CONFIG SET`.
+//! Command-line flags and `CONFIG SET`.
 
 use std::io::{Error, ErrorKind};
 use std::path::PathBuf;
 use std::time::Duration;
+
+/// Flags of the real server that have no effect here. Any other unknown flag is an error, as it is there.
+const IGNORED_FLAGS: &[&str] = &[
+    "alsologtostderr",
+    "cache_mode",
+    "force_epoll",
+    "logtostderr",
+    "maxmemory",
+    "proactor_threads",
+    "snapshot_cron",
+    "version_check",
+];
+
+/// The address of a master.
+#[derive(Clone, Debug)]
+pub(crate) struct Master {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+}
 
 /// What becomes of the answer to a takeover, and when.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,11 +42,14 @@ pub(crate) enum TakeoverReply {
 pub(crate) struct Settings {
     pub(crate) bind: String,
     pub(crate) port: u16,
-    pub(crate) password: Option<String>,
-    pub(crate) master_password: Option<String>,
-    pub(crate) replica_of: Option<(String, u16)>,
-    /// Where a snapshot is kept; without it none is.
-    pub(crate) snapshot: Option<PathBuf>,
+    /// Empty when none is required.
+    pub(crate) password: String,
+    pub(crate) master_user: String,
+    pub(crate) master_password: String,
+    pub(crate) replica_of: Option<Master>,
+    directory: PathBuf,
+    /// Empty when no snapshot is kept.
+    snapshot_name: String,
     pub(crate) break_replication_on_master_restart: bool,
     pub(crate) takeover_reply: TakeoverReply,
     /// How long this server, as a master, takes to catch the replica up.
@@ -43,10 +65,12 @@ impl Default for Settings {
         Self {
             bind: "127.0.0.1".to_owned(),
             port: 6379,
-            password: None,
-            master_password: None,
+            password: String::new(),
+            master_user: String::new(),
+            master_password: String::new(),
             replica_of: None,
-            snapshot: None,
+            directory: PathBuf::new(),
+            snapshot_name: "dump-{timestamp}".to_owned(),
             break_replication_on_master_restart: false,
             takeover_reply: TakeoverReply::Prompt,
             takeover_delay: Duration::ZERO,
@@ -58,41 +82,44 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// From `--key=value`, as the real server takes them. Keys that mean nothing here are let through.
+    /// Parses `--key=value`, and `--key` for a flag that is true.
     pub(crate) fn from_arguments(arguments: impl Iterator<Item = String>) -> std::io::Result<Self> {
         let mut settings = Self::default();
-        let (mut folder, mut file) = (None, None);
         for argument in arguments {
-            let (key, value) = argument
-                .strip_prefix("--")
-                .and_then(|pair| pair.split_once('='))
-                .ok_or_else(|| invalid(&argument))?;
+            let flag = argument.strip_prefix("--").ok_or_else(|| invalid(&argument))?;
+            let (key, value) = flag.split_once('=').unwrap_or((flag, "true"));
             match key {
                 "bind" => settings.bind = value.to_owned(),
                 "port" => settings.port = value.parse().map_err(|_| invalid(&argument))?,
-                "requirepass" => settings.password = Some(value.to_owned()),
+                "requirepass" => settings.password = value.to_owned(),
                 "replicaof" => {
                     let (host, port) = value.rsplit_once(':').ok_or_else(|| invalid(&argument))?;
-                    settings.replica_of = Some((host.to_owned(), port.parse().map_err(|_| invalid(&argument))?));
+                    let (host, port) = (host.to_owned(), port.parse().map_err(|_| invalid(&argument))?);
+                    settings.replica_of = Some(Master { host, port });
                 }
-                "dir" => folder = Some(PathBuf::from(value)),
-                "dbfilename" if value.is_empty() => {}
-                "dbfilename" => file = Some(value.to_owned()),
-                key => {
-                    settings.set(key, value);
+                "dir" => settings.directory = PathBuf::from(value),
+                // Only a flag: the real server's `CONFIG` can neither read nor change it.
+                "break_replication_on_master_restart" => {
+                    settings.break_replication_on_master_restart = value.parse().map_err(|_| invalid(&argument))?;
                 }
+                key if IGNORED_FLAGS.contains(&key) || settings.set(key, value) => {}
+                _ => return Err(invalid(&argument)),
             }
         }
-        settings.snapshot = folder.zip(file).map(|(folder, file)| folder.join(file));
         Ok(settings)
+    }
+
+    pub(crate) fn snapshot_path(&self) -> Option<PathBuf> {
+        (!self.snapshot_name.is_empty()).then(|| self.directory.join(&self.snapshot_name))
     }
 
     /// `CONFIG SET`; whether there is such a key.
     pub(crate) fn set(&mut self, key: &str, value: &str) -> bool {
         let milliseconds = |text: &str| text.parse().map(Duration::from_millis).unwrap_or_default();
         match key {
-            "masterauth" => self.master_password = Some(value.to_owned()),
-            "break_replication_on_master_restart" => self.break_replication_on_master_restart = value == "true",
+            "masterauth" => self.master_password = value.to_owned(),
+            "masteruser" => self.master_user = value.to_owned(),
+            "dbfilename" => self.snapshot_name = value.to_owned(),
             "stand-in-takeover-delay-ms" => self.takeover_delay = milliseconds(value),
             "stand-in-linger-ms" => self.linger = milliseconds(value),
             "stand-in-stuck-client" => self.stuck_client = value == "true",
@@ -113,9 +140,9 @@ impl Settings {
     /// `CONFIG GET`, for the keys that clients ask for.
     pub(crate) fn get(&self, key: &str) -> Option<String> {
         match key {
-            "break_replication_on_master_restart" => Some(self.break_replication_on_master_restart.to_string()),
-            "masterauth" => Some(self.master_password.clone().unwrap_or_default()),
-            "port" => Some(self.port.to_string()),
+            "masterauth" => Some(self.master_password.clone()),
+            "masteruser" => Some(self.master_user.clone()),
+            "dbfilename" => Some(self.snapshot_name.clone()),
             _ => None,
         }
     }
@@ -124,6 +151,6 @@ impl Settings {
 fn invalid(argument: &str) -> Error {
     Error::new(
         ErrorKind::InvalidInput,
-        format!("{argument:?} is not --key=value of a known form"),
+        format!("{argument:?} is not a known flag with a valid value"),
     )
 }

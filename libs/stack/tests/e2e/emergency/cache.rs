@@ -20,7 +20,7 @@ const FOLLOW: Duration = Duration::from_secs(60);
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cache_follows_the_new_primary() -> TestResult {
     let options = StackOptions::for_test("killed-cache").with_defaults();
-    let mut scene = Scene::set(options.with_cache(CacheProgram::StandIn, json!({}))).await?;
+    let mut scene = Scene::set(options.with_cache(CacheProgram::any_dragonfly(), json!({}))).await?;
     assert_eq!(scene.stack.cache_target(), cache_of(&scene.stack, FIRST));
     let new = cache_of(&scene.stack, SECOND);
     scene.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;

@@ -1,0 +1,48 @@
+//! The caches of a group.
+
+use bloodraven_types::Group;
+use bloodraven_types::cache::CacheSiteStatus;
+
+use super::columns::table;
+use super::words::or_nothing;
+
+/// The table of the caches; empty for a group without them.
+pub(super) fn caches(group: &Group) -> String {
+    if !group.spec.dragonfly.as_ref().is_some_and(|cache| cache.enabled) {
+        return String::new();
+    }
+    let Some(status) = group.status.dragonfly.as_deref() else {
+        return "\nCache: no status yet; check that the dragonfly-promoter is running\n".to_owned();
+    };
+    let message = if status.message.is_empty() {
+        String::new()
+    } else {
+        format!(": {}", status.message)
+    };
+    let heading = ["NAME", "ROLE", "ENGINE", "LINK", "SOURCE", "MESSAGE"];
+    format!(
+        "\nCache: {:?}{message}\n{}",
+        status.phase,
+        table(&heading, status.sites.iter().map(row))
+    )
+}
+
+fn row(site: &CacheSiteStatus) -> Vec<String> {
+    let engine = site.engine.zip(site.version.as_ref());
+    let link = if site.sync_in_progress {
+        Some("syncing")
+    } else {
+        site.link_status.as_deref()
+    };
+    let stale = site
+        .stale_reason
+        .map(|reason| format!("its data is not current ({reason:?})"));
+    vec![
+        site.name.clone(),
+        site.role.as_str().to_owned(),
+        or_nothing(engine.map(|(engine, version)| format!("{} {version}", engine.as_str()))),
+        or_nothing(link),
+        or_nothing(site.source_host.as_ref()),
+        or_nothing(site.message.clone().or(stale)),
+    ]
+}

@@ -1,0 +1,104 @@
+//! What the adapter does besides takeovers, on each engine.
+
+use bloodraven_cache::{CacheOptions, RedisCache};
+use bloodraven_lab::CacheProgram::{self, Valkey};
+use bloodraven_ports::Cache;
+
+use crate::fixture::{Caches, TestResult, ask, passwords};
+
+fn engines() -> [CacheProgram; 2] {
+    [Valkey, CacheProgram::any_dragonfly()]
+}
+
+/// Ordinary clients of a master and of a replica are disconnected, and replication goes on. report: B67
+#[tokio::test]
+async fn clients_are_disconnected() -> TestResult {
+    for program in engines() {
+        let caches = Caches::up("clients", program).await?;
+        for site in ["iad", "pdx"] {
+            let mut client = caches.client(site).await?;
+            assert_eq!(caches.cache.cut_stalled_clients(&caches.address(site)).await?, 0);
+            ask::<()>(&mut client, &["PING"]).await?;
+            assert!(caches.cache.cut_clients(&caches.address(site)).await? >= 1);
+            ask::<()>(&mut client, &["PING"]).await.unwrap_err();
+        }
+        caches.write_keys("iad", 3).await?;
+        caches.sees("pdx", "all keys", |seen| seen.keys == Some(3)).await?;
+    }
+    Ok(())
+}
+
+/// A missing key in any database is found even when the counts are equal, unless it is about to expire. spec: X-CCH-01
+#[tokio::test]
+async fn two_caches_are_compared_by_their_keys() -> TestResult {
+    for program in engines() {
+        let caches = Caches::up("sample", program).await?;
+        let (iad, pdx) = (caches.address("iad"), caches.address("pdx"));
+        caches.write_keys("iad", 50).await?;
+        caches.sees("pdx", "all keys", |seen| seen.keys == Some(50)).await?;
+        caches.cache.lead(&pdx).await?;
+        let mut other = caches.client("pdx").await?;
+        ask::<()>(&mut other, &["SET", "ending", "1", "PX", "3000"]).await?;
+        assert!(caches.cache.has_keys_of(&iad, &pdx).await?);
+        ask::<()>(&mut other, &["SELECT", "3"]).await?;
+        ask::<()>(&mut other, &["SET", "newer", "1", "EX", "3600"]).await?;
+        caches.write_keys("iad", 52).await?;
+        assert!(!caches.cache.has_keys_of(&iad, &pdx).await?);
+    }
+    Ok(())
+}
+
+/// A subscriber of Sentinel's channel is reported as another manager. spec: X-CCH-03
+#[tokio::test]
+async fn sentinel_is_noticed() -> TestResult {
+    for program in engines() {
+        let caches = Caches::up("sentinel", program).await?;
+        let look = async || caches.cache.observe(&caches.address("iad")).await;
+        assert_eq!(look().await?.manager, None);
+        let mut sentinel = caches.client("iad").await?;
+        ask::<()>(&mut sentinel, &["SUBSCRIBE", "__sentinel__:hello"]).await?;
+        assert_eq!(look().await?.manager.as_deref(), Some("Sentinel"));
+    }
+    Ok(())
+}
+
+/// A replica that is told to reconnect is online again afterwards, and its takeover works. spec: X-CCH-02
+#[tokio::test]
+async fn a_reconnected_replica_takes_over() -> TestResult {
+    for program in engines() {
+        let caches = Caches::up("reconnect", program).await?;
+        let (iad, pdx) = (caches.address("iad"), caches.address("pdx"));
+        caches.cache.reconnect(&pdx, &iad).await?;
+        caches.write_keys("iad", 3).await?;
+        caches.sees("pdx", "all keys", |seen| seen.keys == Some(3)).await?;
+        caches.follows("pdx", "iad").await?;
+        assert!(caches.cache.is_online(&pdx, &iad).await?);
+        caches.cache.take_over(&caches.takeover(5)).await?;
+    }
+    Ok(())
+}
+
+/// An ACL user logs in by name and is given only to a server without replication credentials of its own.
+#[tokio::test]
+async fn a_replication_account_is_not_overwritten() -> TestResult {
+    let caches = Caches::up("acl", Valkey).await?;
+    for site in ["iad", "pdx", "ord"] {
+        caches
+            .ask::<()>(
+                site,
+                &["ACL", "SETUSER", "ops", "on", ">ops-secret", "~*", "&*", "+@all"],
+            )
+            .await?;
+    }
+    caches.ask::<()>("ord", &["CONFIG", "SET", "masterauth", ""]).await?;
+    let cache = RedisCache::new(CacheOptions::default(), passwords(Some("ops"), "ops-secret"));
+    let own = caches.lab.credentials().valkey.password.as_str();
+    for (site, expected) in [("pdx", ["", own]), ("ord", ["ops", "ops-secret"])] {
+        cache.follow(&caches.address(site), &caches.address("iad")).await?;
+        for (setting, expected) in ["masteruser", "masterauth"].into_iter().zip(expected) {
+            let (_, value): (String, String) = caches.ask(site, &["CONFIG", "GET", setting]).await?;
+            assert!(value == expected, "{setting} of {site}");
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,117 @@
+//! Reading the caches of a group, and the pod of its master.
+
+use std::time::Duration;
+
+use bloodraven_failover::cache_topology::{self, CacheLook, CacheLooks};
+use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePod, CachePublication, Clock, Database, GroupStore};
+use bloodraven_types::{Group, SiteName, Timestamp};
+
+use super::CacheContext;
+
+/// How often the master's pod is read while its process stays the same.
+const POD_EVERY: Duration = Duration::from_secs(30);
+
+/// The pods of the master's site as they were last read.
+#[derive(Debug)]
+pub(super) struct MasterPods {
+    /// The master and its replication ID at that time.
+    master: (SiteName, Option<String>),
+    pods: Vec<CachePod>,
+    /// When, monotonic.
+    at: Duration,
+}
+
+/// Reads these caches, all at once.
+pub(super) async fn look_at<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+    ctx: &CacheContext<K, L, D, S, C>,
+    addresses: &[CacheAddress],
+) -> CacheLooks {
+    let looks = addresses.iter().map(|address| async {
+        let look = match ctx.cache.observe(address).await {
+            Ok(mut seen) => {
+                seen.start_time = seen.uptime.map(|uptime| before(ctx.ctx.clock.now(), uptime));
+                CacheLook::Seen(Box::new(seen))
+            }
+            Err(CacheError::Gone { .. }) => CacheLook::Gone,
+            Err(CacheError::Loading { .. }) => CacheLook::Loading,
+            Err(error @ CacheError::Silent { .. }) => CacheLook::Silent(error.to_string()),
+            Err(error @ (CacheError::Refused { .. } | CacheError::Malformed { .. })) => {
+                CacheLook::Refused(error.to_string())
+            }
+        };
+        (address.site.clone(), look)
+    });
+    futures::future::join_all(looks).await.into_iter().collect()
+}
+
+fn before(now: Timestamp, span: Duration) -> Timestamp {
+    now.inner().checked_sub(span).map_or(now, Timestamp::new)
+}
+
+/// If the master has restarted, finds out whether it still has its replica's keys.
+pub(super) async fn compare_restarted<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+    ctx: &CacheContext<K, L, D, S, C>,
+    group: &Group,
+    looks: &mut CacheLooks,
+) -> Result<(), CacheError> {
+    let sites = cache_topology::to_compare(group, looks, ctx.ctx.clock.now());
+    let addresses =
+        sites.and_then(|(master, replica)| CacheAddress::of(group, &master).zip(CacheAddress::of(group, &replica)));
+    if let Some((master, replica)) = addresses
+        && let Some(CacheLook::Seen(seen)) = looks.get_mut(&master.site)
+    {
+        seen.has_replica_keys = Some(ctx.cache.has_keys_of(&master, &replica).await?);
+    }
+    Ok(())
+}
+
+/// Adds what the API server knows about the master: which pod it is, who else manages it, and whether that pod was deleted.
+pub(super) async fn add_pod<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+    ctx: &CacheContext<K, L, D, S, C>,
+    group: &Group,
+    looks: &mut CacheLooks,
+    known: &mut Option<MasterPods>,
+) {
+    let Some(status) = group.status.dragonfly.as_deref() else {
+        return;
+    };
+    let Some((site, look)) = status
+        .active_site
+        .as_ref()
+        .and_then(|site| Some((site, looks.get_mut(site)?)))
+    else {
+        return;
+    };
+    let now = ctx.ctx.clock.monotonic();
+    match look {
+        CacheLook::Seen(seen) => {
+            let master = (site.clone(), seen.replication_id.clone());
+            known.take_if(|known| known.master != master);
+            if known.as_ref().is_none_or(|known| now >= known.at + POD_EVERY)
+                && let Ok(pods) = ctx.labels.cache_pods(group, site).await
+            {
+                *known = Some(MasterPods { master, pods, at: now });
+            }
+            let pods = known.as_ref().map_or(&[][..], |known| &known.pods);
+            seen.manager = seen
+                .manager
+                .take()
+                .or_else(|| pods.iter().find_map(|pod| pod.manager.clone()));
+            // Of several pods it is not known which one has answered.
+            if let [pod] = pods {
+                seen.pod_uid = Some(pod.uid.clone());
+            }
+        }
+        // The address of a deleted pod may stay silent for ever, where that of an ended process refuses connections.
+        CacheLook::Silent(_) => {
+            let recorded = status.sites.iter().find(|one| one.name == site.as_str());
+            if let Some(uid) = recorded.and_then(|one| one.pod_uid.as_ref())
+                && let Ok(pods) = ctx.labels.cache_pods(group, site).await
+                && pods.iter().all(|pod| pod.uid != *uid)
+            {
+                *look = CacheLook::Gone;
+            }
+        }
+        CacheLook::Gone | CacheLook::Loading | CacheLook::Refused(_) => {}
+    }
+}

@@ -1,0 +1,105 @@
+//! What admission and the dry run make of a cache that cannot move (X-CCH-02).
+
+use std::time::Duration;
+
+use bloodraven_ports::{Bus, Clock, Database, GroupStore};
+use bloodraven_types::cache::{CacheInquiry, CacheObstacle, CacheObstacleKind};
+use bloodraven_types::command::ProbeGrant;
+use bloodraven_types::fact::{Refused, Waiting};
+use bloodraven_types::preflight::Finding;
+use bloodraven_types::words::{Check, OnSyncTimeout};
+use bloodraven_types::{Group, Reason, SiteName, WaitReason};
+
+use crate::common::step_context::{GivenCommand, StepContext};
+
+/// The code of a dry run's finding about the cache.
+const CODE: &str = "CacheNotReady";
+/// The wait for the cache ends this long before admission times out, so that `onSyncTimeout` still applies.
+const BEFORE_DEADLINE: Duration = Duration::from_secs(5);
+
+/// Why a look grants no claim.
+pub(super) enum NotGranted {
+    /// Not yet.
+    Waiting(Waiting),
+    /// Never.
+    Refused(Refused),
+}
+
+impl From<Waiting> for NotGranted {
+    fn from(waiting: Waiting) -> Self {
+        Self::Waiting(waiting)
+    }
+}
+
+/// Has the cache checked and repaired. Returns why the run is to leave it where it is, if so.
+pub(super) async fn admit<D: Database, S: GroupStore, C: Clock, B: Bus>(
+    (ctx, bus): (&StepContext<D, S, C>, &B),
+    (given, group): (&GivenCommand<ProbeGrant>, &Group),
+    source: &SiteName,
+) -> Result<Option<String>, NotGranted> {
+    let Some(settings) = group.run().and_then(|run| run.settings.dragonfly.as_ref()) else {
+        return Ok(None);
+    };
+    let inquiry = CacheInquiry::new(&group.key, source, &given.command.target, true);
+    let (obstacle, now) = (bus.check_cache(&inquiry).await, ctx.clock.monotonic());
+    let since = ctx.admissions.with(given.about.run_id, |seen| {
+        seen.cache_wait = obstacle.as_ref().map(|_| seen.cache_wait.unwrap_or(now));
+        seen.cache_wait
+    });
+    let Some((CacheObstacle { kind, detail, .. }, since)) = obstacle.zip(since) else {
+        return Ok(None);
+    };
+    let may_wait =
+        now < since + settings.max_sync_wait.get() && ctx.clock.now().after(BEFORE_DEADLINE) < given.command.deadline;
+    if kind == CacheObstacleKind::Temporary && may_wait {
+        let reason = WaitReason::TargetNotReady;
+        return Err(Waiting { reason, detail }.into());
+    }
+    if kind == CacheObstacleKind::AtTarget || settings.on_sync_timeout == OnSyncTimeout::Proceed {
+        return Ok(Some(detail));
+    }
+    Err(NotGranted::Refused(Refused {
+        reason: Reason::TargetUnhealthy,
+        detail: format!(
+            "{detail}; repair the cache, or set spec.dragonfly.plannedFailover.onSyncTimeout to Proceed to move MySQL without it"
+        ),
+    }))
+}
+
+/// What a dry run says about the cache.
+pub(super) async fn finding<B: Bus>(
+    bus: &B,
+    group: &Group,
+    (source, target): (&SiteName, &SiteName),
+) -> Option<Finding> {
+    let settings = &group
+        .spec
+        .dragonfly
+        .as_ref()
+        .filter(|cache| cache.enabled)?
+        .planned_failover;
+    let obstacle = bus
+        .check_cache(&CacheInquiry::new(&group.key, source, target, false))
+        .await;
+    let CacheObstacle { kind, detail, .. } =
+        obstacle.filter(|obstacle| obstacle.kind != CacheObstacleKind::AtTarget)?;
+    let outcome = match settings.on_sync_timeout {
+        OnSyncTimeout::Proceed => "MySQL moves without the cache (onSyncTimeout: Proceed)",
+        OnSyncTimeout::Fail => "the request is refused (onSyncTimeout: Fail)",
+    };
+    let finding = if kind == CacheObstacleKind::Temporary {
+        let wait = settings.max_sync_wait;
+        Finding::warns(
+            Check::Claim,
+            format!("{detail}; a request waits up to {wait} for it before the fence, and if it lasts, {outcome}"),
+        )
+    } else if settings.on_sync_timeout == OnSyncTimeout::Proceed {
+        Finding::warns(Check::Claim, format!("{detail}; {outcome}"))
+    } else {
+        Finding::blocks(Check::Claim, format!("{detail}; {outcome}"))
+    };
+    Some(Finding {
+        code: Some(CODE.to_owned()),
+        ..finding
+    })
+}

@@ -1,0 +1,128 @@
+//! Whether the cache of one site can take over from that of another, as far as that is known before MySQL is fenced (X-CCH-02).
+
+use bloodraven_types::cache::CacheObstacleKind::{AtTarget, Lasting, Temporary};
+use bloodraven_types::cache::{CacheEngine, CacheObstacle, CacheObstacleKind, CacheReport, StaleReason};
+use bloodraven_types::{Group, SiteName, Timestamp};
+
+use super::plan::{CacheLook, CacheLooks, is_ready_replica};
+use super::roles::{follows, is_attached};
+use super::staleness::may_attach;
+use super::support::other_manager;
+use super::view::View;
+
+/// How the target's cache relates to the source's.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Pairing {
+    /// It replicates from the source.
+    Linked {
+        /// The source's offset.
+        source_offset: u64,
+        /// The target's offset.
+        target_offset: u64,
+    },
+    /// It does not, and attaching it loses nothing.
+    Attachable,
+    /// It cannot take over now.
+    Obstructed(CacheObstacle),
+}
+
+/// Judges one look at the caches of `source` and `target`.
+pub fn pairing(group: &Group, (source, target): (&SiteName, &SiteName), looks: &CacheLooks, now: Timestamp) -> Pairing {
+    let view = View::new(group, looks, now);
+    pair(&view, source, target).unwrap_or_else(Pairing::Obstructed)
+}
+
+fn pair(view: &View<'_>, source: &SiteName, target: &SiteName) -> Result<Pairing, CacheObstacle> {
+    let is_recorded = |site: &SiteName, seen: &CacheReport| {
+        let id = view.known.master_replication_id.as_ref();
+        seen.is_master()
+            && view.known.active_site.as_ref() == Some(site)
+            && id.is_none_or(|id| seen.replication_id.as_ref() == Some(id))
+    };
+    if view.report(target).is_some_and(|seen| is_recorded(target, seen)) {
+        return Err(obstacle(AtTarget, target, "is the master already"));
+    }
+    if let Some(problem) = other_manager(view.looks) {
+        return Err(CacheObstacle::new(Lasting, problem));
+    }
+    let (replica, master) = (answer(view, target)?, answer(view, source)?);
+    if !master.is_master() {
+        // A ready replica at the primary's site is about to take over.
+        let kind = if is_ready_replica(master) { Temporary } else { Lasting };
+        return Err(obstacle(kind, source, "is not the master"));
+    }
+    if master.engine != replica.engine {
+        let (theirs, ours) = (replica.engine.as_str(), master.engine.as_str());
+        return Err(obstacle(
+            Lasting,
+            target,
+            &format!("is {theirs}, and its master is {ours}"),
+        ));
+    }
+    let id = master.replication_id.as_ref();
+    let is_linked = is_ready_replica(replica) && follows(view.group, replica, source, id);
+    if let (Some(source_offset), Some(target_offset)) = (master.offset, replica.offset)
+        && is_linked
+        && replica.replication_id.as_ref() == id
+    {
+        return Ok(Pairing::Linked {
+            source_offset,
+            target_offset,
+        });
+    }
+    if is_attached(view.group, replica, source) && replica.link().is_some_and(|link| link.syncing) {
+        return Err(obstacle(Temporary, target, "is in a full synchronisation"));
+    }
+    if !is_recorded(source, master) {
+        return Err(obstacle(Temporary, source, "is not confirmed as the master yet"));
+    }
+    let reason = view.stale.get(target).copied();
+    if may_attach((replica, reason), master, view.known.former_replication_id.as_ref()) {
+        return Ok(Pairing::Attachable);
+    }
+    let problem = "holds data that the master may lack; to discard that data, make it a replica with REPLICAOF";
+    Err(obstacle(Lasting, target, problem))
+}
+
+/// The site's report, or why there is none.
+fn answer<'a>(view: &View<'a>, site: &SiteName) -> Result<&'a CacheReport, CacheObstacle> {
+    match view.looks.get(site) {
+        Some(CacheLook::Seen(seen)) => Ok(seen),
+        Some(CacheLook::Loading) => Err(obstacle(Temporary, site, "is loading data")),
+        // It may also hang or be unreachable while it restarts.
+        Some(CacheLook::Gone | CacheLook::Silent(_)) if is_restarting(view, site) => {
+            Err(obstacle(Temporary, site, "is restarting after its takeover"))
+        }
+        Some(CacheLook::Gone) => Err(obstacle(Lasting, site, "is not running")),
+        Some(CacheLook::Silent(detail) | CacheLook::Refused(detail)) => {
+            Err(CacheObstacle::new(Lasting, detail.clone()))
+        }
+        None => Err(CacheObstacle::new(
+            Lasting,
+            format!("\"{site}\" has no cache in spec.sites"),
+        )),
+    }
+}
+
+/// Whether the site was the source of a takeover within `maxSyncWait`. Dragonfly exits then, and its supervisor starts it again.
+fn is_restarting(view: &View<'_>, site: &SiteName) -> bool {
+    let limit = view
+        .group
+        .spec
+        .dragonfly
+        .as_ref()
+        .map(|cache| cache.planned_failover.max_sync_wait.get());
+    let failover = view.group.status.last_failover.as_ref().map(|record| record.time);
+    let moved = failover.max(view.known.last_promotion_time);
+    let was_dragonfly = view.recorded(site).is_some_and(|site| {
+        site.stale_reason == Some(StaleReason::Superseded) && site.engine == Some(CacheEngine::Dragonfly)
+    });
+    was_dragonfly
+        && moved
+            .zip(limit)
+            .is_some_and(|(moved, limit)| view.now.since(moved) < limit)
+}
+
+fn obstacle(kind: CacheObstacleKind, site: &SiteName, problem: &str) -> CacheObstacle {
+    CacheObstacle::new(kind, format!("the cache of \"{site}\" {problem}"))
+}

@@ -1,0 +1,100 @@
+//! Which caches hold outdated data, and which of them may be overwritten.
+//!
+//! A cache that restarts from its snapshot is a master with data, and so is one that an administrator has promoted. Only the status can
+//! tell them apart, so the reason is recorded when it arises.
+
+use std::time::Duration;
+
+use bloodraven_types::SiteName;
+use bloodraven_types::cache::{CacheObservation, CacheSiteRole, DragonflyStatus, StaleReason};
+
+use super::holdings::{has_far_more, would_lose};
+use super::leader::Leader;
+use super::plan::is_empty;
+use super::takeover::unconfirmed_attempt;
+use super::view::{StaleSites, View};
+
+/// How long after an unconfirmed takeover its target may still become a master because of it.
+const LATE_TAKEOVER: Duration = Duration::from_secs(300);
+
+/// Records that `master` has become the master, with the data of the previous one.
+pub fn record_master(status: &mut DragonflyStatus, master: &SiteName, replication_id: Option<String>) {
+    status.active_site = Some(master.clone());
+    if let Some(before) = std::mem::replace(&mut status.master_replication_id, replication_id) {
+        status.former_replication_id = Some(before);
+    }
+    for site in &mut status.sites {
+        site.ready = site.name == master.as_str();
+        if site.ready {
+            (site.role, site.stale_reason, site.source_host, site.link_status) =
+                (CacheSiteRole::Master, None, None, None);
+            continue;
+        }
+        if matches!(site.role, CacheSiteRole::Master | CacheSiteRole::Replica) {
+            site.role = CacheSiteRole::Unknown;
+        }
+        if site.stale_reason != Some(StaleReason::Detached) {
+            site.stale_reason = Some(StaleReason::Superseded);
+        }
+    }
+}
+
+/// Records that `site` has all of the master's data. If it is found to be a master next, it has taken over, whatever it was before.
+pub fn record_in_sync(status: &mut DragonflyStatus, site: &SiteName) {
+    if let Some(site) = status.sites.iter_mut().find(|one| one.name == site.as_str()) {
+        (site.stale_reason, site.start_time) = (None, None);
+    }
+}
+
+/// The stale sites once the master is known.
+pub(super) fn updated(view: &View<'_>, leader: &Leader) -> StaleSites {
+    let mut stale = view.stale.clone();
+    let Leader::Serving {
+        site: master,
+        replication_id,
+        is_complete,
+    } = leader
+    else {
+        return stale;
+    };
+    if let Some(before) = &view.known.active_site {
+        stale.insert(before.clone(), StaleReason::Superseded);
+    }
+    stale.remove(master);
+    if !is_complete {
+        // They were superseded by data that this master may not have.
+        let superseded = stale.values_mut().filter(|reason| **reason == StaleReason::Superseded);
+        superseded.for_each(|reason| *reason = StaleReason::Restarted);
+    }
+    for (site, seen) in view.seen().filter(|(site, _)| *site != master) {
+        if seen.is_complete_replica() && seen.replication_id == *replication_id {
+            stale.remove(site);
+        }
+        // The caches are not read at one instant, so a single look during a takeover can show two masters.
+        let was_second_master = view
+            .recorded(site)
+            .is_some_and(|one| one.role == CacheSiteRole::StaleMaster);
+        if seen.is_master() && was_second_master && !stale.contains_key(site) {
+            let is_late = unconfirmed_attempt(view, site).is_some_and(|at| view.now.since(at) < LATE_TAKEOVER);
+            let reason = if is_late {
+                StaleReason::Superseded
+            } else {
+                StaleReason::Detached
+            };
+            stale.insert(site.clone(), reason);
+        }
+    }
+    stale
+}
+
+/// Whether a cache may be attached to the master, which replaces its data. `former` is the master's previous replication ID.
+pub(super) fn may_attach(
+    (seen, reason): (&CacheObservation, Option<StaleReason>),
+    master: &CacheObservation,
+    former: Option<&String>,
+) -> bool {
+    is_empty(seen)
+        || (reason == Some(StaleReason::Superseded) && !is_empty(master))
+        || (reason == Some(StaleReason::Restarted) && !has_far_more(seen, master))
+        || (!seen.is_master() && !would_lose(seen, master, former))
+}

@@ -1,0 +1,65 @@
+//! Caches that cannot be managed: an engine that is too old, or another program that manages them.
+
+use bloodraven_types::cache::{CacheEngine, CachePhase, DragonflyStatus};
+
+use super::plan::CacheLooks;
+
+/// What is wrong with this version of the engine, if it is too old. A version that cannot be parsed, as of a custom build, is accepted.
+pub fn unsupported_version(engine: CacheEngine, version: &str) -> Option<String> {
+    let (minimum, consequence) = match engine {
+        CacheEngine::Dragonfly => ((1, 37), "its replicas cannot replace a master that has failed"),
+        CacheEngine::Redis => ((6, 2), "it has no FAILOVER command"),
+        CacheEngine::Valkey => return None,
+    };
+    let mut numbers = version.trim_start_matches("df-").trim_start_matches('v').split('.');
+    let mut next = || numbers.next()?.parse::<u32>().ok();
+    let (major, minor) = minimum;
+    ((next()?, next()?) < minimum).then(|| {
+        format!(
+            "{} {version} is too old: {consequence}; upgrade to {major}.{minor} or later",
+            engine.as_str()
+        )
+    })
+}
+
+/// Caches that are otherwise ready are degraded if one of them is too old.
+pub(super) fn check_versions(looks: &CacheLooks, status: &mut DragonflyStatus) {
+    let mut reports = looks.iter().filter_map(|(site, look)| Some((site, look.report()?)));
+    let too_old = reports.find_map(|(site, seen)| Some((site, unsupported_version(seen.engine, &seen.version)?)));
+    if let Some((site, problem)) = too_old.filter(|_| status.phase == CachePhase::Ready) {
+        status.phase = CachePhase::Degraded;
+        status.message = format!("the cache of \"{site}\": {problem}");
+    }
+}
+
+/// Says so if another program manages a cache. Two managers undo each other's promotions, and each reversal erases a master's data.
+pub(super) fn other_manager(looks: &CacheLooks) -> Option<String> {
+    looks.iter().find_map(|(site, look)| {
+        let manager = look.report()?.manager.as_ref()?;
+        Some(format!(
+            "{manager} also manages the cache of \"{site}\", so no role is changed; remove the caches from it, or set spec.dragonfly.enabled to false"
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Versions are compared as numbers, in each engine's own spelling.
+    #[test]
+    fn old_versions_are_named() {
+        for (engine, version, is_too_old) in [
+            (CacheEngine::Dragonfly, "df-v1.34.2", true),
+            (CacheEngine::Dragonfly, "df-v1.4.0", true),
+            (CacheEngine::Dragonfly, "df-v1.37.0", false),
+            (CacheEngine::Dragonfly, "df-v2.0.0", false),
+            (CacheEngine::Dragonfly, "df-dev", false),
+            (CacheEngine::Redis, "6.0.16", true),
+            (CacheEngine::Redis, "6.2.0", false),
+            (CacheEngine::Valkey, "7.2.5", false),
+        ] {
+            assert_eq!(unsupported_version(engine, version).is_some(), is_too_old, "{version}");
+        }
+    }
+}

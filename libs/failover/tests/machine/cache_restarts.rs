@@ -1,0 +1,191 @@
+//! Caches that restart: which one is the master afterwards, what is attached, and what is reported.
+
+use bloodraven_failover::cache_topology::CacheLook::{self, Gone, Loading};
+use bloodraven_failover::cache_topology::{CacheAction, LeadCause, Pairing, pairing, to_compare};
+use bloodraven_types::EventReason::{DragonflyReplicaUnprotected, DragonflySessionsLost, DragonflyStaleMasterDetected};
+use bloodraven_types::Reason;
+use bloodraven_types::cache::CacheObstacleKind::{AtTarget, Lasting, Temporary};
+use bloodraven_types::cache::CachePhase;
+
+use crate::kit::caches::{Caches, followed, lead, master, reasons, replica, restarted, silent, with, with_keys};
+use crate::kit::{FRA, IAD, PDX, facts, site};
+
+/// The master has restarted, and its replicas have kept their data.
+fn after_restart(look: CacheLook) -> Caches {
+    let kept = || replica(IAD, false, "one", 100);
+    Caches::settled()
+        .is(IAD, restarted(look))
+        .is(PDX, kept())
+        .is(FRA, kept())
+}
+
+/// The sampled keys decide whether a restarted master keeps its role, never its offset or its number of keys. spec: X-CCH-01; report: B66
+#[test]
+fn a_restarted_master_is_judged_by_its_keys() {
+    let sampled = |keys, offset, has_keys| {
+        with(master(keys, "new", offset), |seen| {
+            seen.has_replica_keys = Some(has_keys)
+        })
+    };
+    let mut complete = after_restart(sampled(9, 0, true));
+    assert_eq!(
+        to_compare(&complete.group, &complete.looks, complete.now()),
+        Some((site(IAD), site(PDX)))
+    );
+    let plan = complete.look();
+    assert_eq!((Caches::traffic(&plan), reasons(&plan)), (vec![IAD], vec![]));
+    assert_eq!(
+        followed(&complete.look()),
+        Some(IAD),
+        "although the replicas count an expired key"
+    );
+
+    let plan = after_restart(sampled(50, 900, false)).look();
+    assert_eq!(plan.action, lead(IAD, PDX, LeadCause::Rewound));
+}
+
+/// A master that is down gets no traffic, so that nothing is written to it if it restarts without its data. report: B66
+#[test]
+fn a_master_that_is_down_loses_its_traffic() {
+    assert_eq!(Caches::traffic(&after_restart(Gone).look()), Vec::<&str>::new());
+    let refused_to_us_alone = Caches::settled().is(IAD, Gone).look();
+    assert_eq!(Caches::traffic(&refused_to_us_alone), [IAD]);
+}
+
+/// A superseded master is disconnected from its clients and attached at once, however much they have written to it, and never
+/// replaces the new master. spec: X-CCH-01; report: B67
+#[test]
+fn a_superseded_master_is_attached() {
+    let superseded = || {
+        let caches = Caches::settled()
+            .moved_by(facts::cache_taken_over())
+            .is(PDX, master(10, "two", 0));
+        caches
+            .is(IAD, restarted(master(5000, "old", 0)))
+            .is(FRA, replica(PDX, true, "two", 0))
+    };
+    let plan = superseded().look();
+    assert_eq!(
+        (followed(&plan), &plan.cut, reasons(&plan)),
+        (Some(PDX), &vec![site(IAD)], vec![])
+    );
+    assert_eq!(Caches::traffic(&superseded().is(PDX, silent()).looks(5)), [PDX]);
+    let plan = superseded().is(PDX, master(0, "two", 0)).look();
+    assert_eq!(plan.action, None, "an empty master erases nothing");
+}
+
+/// The target of an unconfirmed takeover is the master if the source has ended, and is attached again if the source went on.
+/// spec: PF-DFY-04; report: B65
+#[test]
+fn an_unconfirmed_takeover_is_settled() {
+    let unconfirmed = || {
+        let caches = Caches::settled().moved_by(facts::cache_failed(Reason::DragonflyPromotionFailed));
+        caches.is(PDX, master(10, "two", 0))
+    };
+    for source in [Gone, restarted(master(8, "old", 0))] {
+        assert_eq!(Caches::traffic(&unconfirmed().is(IAD, source).look()), [PDX]);
+    }
+    assert_eq!(followed(&unconfirmed().looks(2)), Some(IAD));
+}
+
+/// When all caches restart as masters, the recorded one keeps its role, unless it has lost most of its data or does not return.
+/// spec: X-CCH-01
+#[test]
+fn caches_that_all_restart_get_one_master() {
+    let all = |at_master| {
+        let caches = Caches::settled().is(IAD, restarted(at_master));
+        caches
+            .is(PDX, restarted(master(11, "b", 0)))
+            .is(FRA, restarted(master(9, "c", 0)))
+    };
+    let plan = all(master(10, "a", 0)).look();
+    assert_eq!(
+        (Caches::traffic(&plan), followed(&plan), reasons(&plan)),
+        (vec![IAD], Some(IAD), vec![])
+    );
+    assert_eq!(all(master(1, "a", 0)).look().action, lead(IAD, PDX, LeadCause::Rewound));
+    assert_eq!(all(Gone).looks(30).action, lead(IAD, PDX, LeadCause::Gone));
+
+    let mut far_more = Caches::settled().is(PDX, restarted(master(21, "b", 0)));
+    let plan = far_more.look();
+    assert_eq!(
+        (plan.action.is_none(), reasons(&plan)),
+        (true, vec![DragonflyStaleMasterDetected])
+    );
+}
+
+/// A new master that fails before any replica is attached is replaced by a replica of its predecessor. spec: PF-TOP-08
+#[test]
+fn a_replica_of_the_previous_master_is_promoted() {
+    let caches = Caches::settled().moved_by(facts::cache_taken_over()).is(PDX, Gone);
+    let mut caches = caches.is(IAD, replica(PDX, false, "one", 100));
+    assert_eq!(caches.looks(3).action, lead(PDX, IAD, LeadCause::Gone));
+}
+
+/// Replicas that have copied an empty master are reported once, with the loss; those that follow a complete one lose nothing.
+/// spec: X-CCH-03; report: B66
+#[test]
+fn a_loss_is_reported_on_evidence() {
+    for (keys, is_lost) in [(0, true), (10, false)] {
+        let copied = with_keys(replica(IAD, true, "new", 0), Some(keys));
+        let mut caches = Caches::settled().is(IAD, restarted(master(keys, "new", 0)));
+        caches = caches.is(PDX, copied.clone()).is(FRA, restarted(copied));
+        let plan = caches.look();
+        let expected = [DragonflySessionsLost, DragonflyReplicaUnprotected];
+        assert_eq!(
+            (reasons(&plan), plan.lost_sessions),
+            (expected[usize::from(!is_lost)..].to_vec(), is_lost)
+        );
+        assert_eq!(reasons(&caches.rests(CachePhase::Ready)), []);
+    }
+}
+
+/// Before the fence, a target is linked, can be attached, is worth waiting for, or is not. spec: X-CCH-02
+#[test]
+fn obstacles_are_told_apart() {
+    let judge = |caches: &Caches, source, target| {
+        pairing(
+            &caches.group,
+            (&site(source), &site(target)),
+            &caches.looks,
+            caches.now(),
+        )
+    };
+    let kind = |pairing| match pairing {
+        Pairing::Obstructed(obstacle) => Some(obstacle.kind),
+        Pairing::Linked { .. } | Pairing::Attachable => None,
+    };
+    assert!(matches!(judge(&Caches::settled(), IAD, PDX), Pairing::Linked { .. }));
+    for look in [
+        replica(IAD, false, "one", 90),
+        replica(FRA, true, "one", 100),
+        restarted(master(9, "b", 0)),
+    ] {
+        assert_eq!(judge(&Caches::settled().is(PDX, look), IAD, PDX), Pairing::Attachable);
+    }
+    for (name, look, expected) in [
+        (PDX, Gone, Lasting),
+        (PDX, silent(), Lasting),
+        (PDX, Loading, Temporary),
+        (PDX, master(9, "theirs", 0), Lasting),
+        (IAD, Gone, Lasting),
+        (IAD, restarted(master(0, "new", 0)), Temporary),
+    ] {
+        assert_eq!(
+            kind(judge(&Caches::settled().is(name, look.clone()), IAD, PDX)),
+            Some(expected),
+            "{name}: {look:?}"
+        );
+    }
+    assert_eq!(kind(judge(&Caches::settled(), PDX, IAD)), Some(AtTarget));
+
+    let moved = Caches::settled().moved_by(facts::cache_taken_over());
+    let mut moved = moved.is(PDX, master(10, "two", 0)).is(IAD, Gone);
+    assert_eq!(
+        kind(judge(&moved, PDX, IAD)),
+        Some(Temporary),
+        "it is about to be started again"
+    );
+    assert!((0..30).all(|_| !matches!(moved.look().action, Some(CacheAction::Lead { .. }))));
+    assert_eq!(kind(judge(&moved, PDX, IAD)), Some(Lasting));
+}
