@@ -19,5 +19,5 @@ fn main() -> ExitCode {
 /// This replica leads: begins to serve commands and returns.
 async fn start(context: Context<DatabaseConfig>, clients: Clients) -> Result<(), BoxError> {
     let ctx = clients.step_context(context.binary, &context.config.common().mysql);
-    serve(&context, &clients, Promoter(ctx)).await
+    serve(&context, &clients, Promoter::new(ctx)).await
 }

@@ -1,7 +1,7 @@
 //! The promoter: opens a target for writes, in a planned run and in an emergency, and makes a replica of it again when a run goes back.
 
 pub mod promote;
-pub mod promote_candidate;
+mod promote_candidate;
 mod receivers;
 pub mod restore;
 mod table_locks;
@@ -11,10 +11,24 @@ use bloodraven_types::{Command, Fact, GroupKey, RunRef};
 
 use crate::common::commands::Work;
 use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext};
+use crate::promoter::table_locks::ReplicaReaders;
 use crate::topology_manager::converge;
 
 /// What the promoter does with its commands.
-pub struct Promoter<D: Database, S: GroupStore, C: Clock>(pub StepContext<D, S, C>);
+pub struct Promoter<D: Database, S: GroupStore, C: Clock> {
+    ctx: StepContext<D, S, C>,
+    readers: ReplicaReaders,
+}
+
+impl<D: Database, S: GroupStore, C: Clock> Promoter<D, S, C> {
+    /// A promoter that has handled no command yet.
+    pub fn new(ctx: StepContext<D, S, C>) -> Self {
+        Self {
+            ctx,
+            readers: ReplicaReaders::default(),
+        }
+    }
+}
 
 impl<D: Database, S: GroupStore, C: Clock> Work for Promoter<D, S, C> {
     const COMMANDS: &'static [&'static str] = &["promote", "restore-target", "promote-candidate"];
@@ -23,11 +37,11 @@ impl<D: Database, S: GroupStore, C: Clock> Work for Promoter<D, S, C> {
         let (command, given) = given.open();
         // The inbox is filtered by these names, so no other command arrives.
         if let Command::Promote(command) = command {
-            promote::promote(&self.0, &given.with(command), &cancel).await
+            promote::promote(&self.ctx, &given.with(command), &cancel).await
         } else if let Command::RestoreTarget(command) = command {
-            restore::restore_target(&self.0, &given.with(command), &cancel).await
+            restore::restore_target(&self.ctx, &given.with(command), &cancel).await
         } else if let Command::PromoteCandidate(command) = command {
-            promote_candidate::promote_candidate(&self.0, &given.with(command), &cancel).await
+            promote_candidate::promote_candidate(&self.ctx, &self.readers, &given.with(command), &cancel).await
         } else {
             Err(Refused::Cancelled)
         }
@@ -36,17 +50,17 @@ impl<D: Database, S: GroupStore, C: Clock> Work for Promoter<D, S, C> {
     /// The replicas are still at the old primary.
     async fn afterwards(&self, about: &RunRef, fact: &Fact) {
         if fact.is_promotion() {
-            converge::bring_followers(&self.0, about).await;
+            converge::bring_followers(&self.ctx, about).await;
         }
     }
 
     async fn watch(&self, about: RunRef, fact: Fact) {
         if matches!(fact, Fact::CandidatePromoted(_)) {
-            table_locks::release(&self.0, &about).await;
+            table_locks::release(&self.ctx, &about, self.readers.take(&about)).await;
         }
     }
 
     async fn warm(&self, group: &GroupKey) {
-        self.0.warm(group).await;
+        self.ctx.warm(group).await;
     }
 }

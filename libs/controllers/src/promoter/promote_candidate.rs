@@ -24,6 +24,7 @@ use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused,
 use crate::common::stop_receiver::STOPPED;
 use crate::common::{partial_transaction, role};
 use crate::promoter::receivers;
+use crate::promoter::table_locks::ReplicaReaders;
 
 /// Before an attempt is repeated.
 const RETRY: Duration = Duration::from_millis(200);
@@ -36,6 +37,7 @@ const UNOPENED_PATIENCE: Duration = Duration::from_secs(3);
 
 struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
     ctx: &'a StepContext<D, S, C>,
+    readers: &'a ReplicaReaders,
     given: &'a GivenCommand<PromoteCandidate>,
     cancel: &'a CancelFlag,
     goal: GtidSet,
@@ -50,8 +52,9 @@ struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
 ///
 /// # Errors
 /// [`Refused`] when the record no longer asks for it.
-pub async fn promote_candidate<D: Database, S: GroupStore, C: Clock>(
+pub(super) async fn promote_candidate<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
+    readers: &ReplicaReaders,
     given: &GivenCommand<PromoteCandidate>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
@@ -65,6 +68,7 @@ pub async fn promote_candidate<D: Database, S: GroupStore, C: Clock>(
     };
     let mut promotion = Promotion {
         ctx,
+        readers,
         given,
         cancel,
         goal,
@@ -126,6 +130,12 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         self.may_be_writable = target.is_writable();
         if !self.may_be_writable {
             self.start_guard(session, group).await?;
+            match session.application_sessions().await {
+                Ok(readers) => self.readers.record(&self.given.about, readers),
+                // The promotion does not depend on the list.
+                Err(DatabaseError::Refused { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
         }
         let others = receivers::stop(self.ctx, group, (self.given, self.cancel));
         if !self.may_be_writable && target.channels.is_empty() {

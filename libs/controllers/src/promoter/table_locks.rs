@@ -2,10 +2,14 @@
 //!
 //! A dump that blocks the applier is killed before the promotion. With nothing left to apply it goes unnoticed until applications write.
 
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
-use bloodraven_types::{Group, RunRef};
+use bloodraven_ports::{
+    ApplicationSession, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress,
+};
+use bloodraven_types::{Group, GroupKey, RunId, RunRef};
 
 use crate::common::step_context::StepContext;
 
@@ -13,8 +17,34 @@ use crate::common::step_context::StepContext;
 const CLIENTS_ARRIVE: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Watches the new primary for as long as a session from its time as a replica may hold a table lock.
-pub(super) async fn release<D: Database, S: GroupStore, C: Clock>(ctx: &StepContext<D, S, C>, about: &RunRef) {
+/// The sessions that each group's latest target had while it was a replica. Only these are killed: later ones belong to applications
+/// that write, and may lock what they like.
+#[derive(Debug, Default)]
+pub(super) struct ReplicaReaders(Mutex<HashMap<GroupKey, (RunId, Vec<ApplicationSession>)>>);
+
+impl ReplicaReaders {
+    pub(super) fn record(&self, about: &RunRef, readers: Vec<ApplicationSession>) {
+        let mut groups = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        groups.insert(about.group.clone(), (about.run_id, readers));
+    }
+
+    /// Returns them once, so that a repeated fact starts no second watch.
+    pub(super) fn take(&self, about: &RunRef) -> Vec<ApplicationSession> {
+        let mut groups = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let recorded = groups.get_mut(&about.group).filter(|(run, _)| *run == about.run_id);
+        recorded.map(|(_, readers)| std::mem::take(readers)).unwrap_or_default()
+    }
+}
+
+/// Watches the new primary for as long as one of `readers` may hold a table lock.
+pub(super) async fn release<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    about: &RunRef,
+    readers: Vec<ApplicationSession>,
+) {
+    if readers.is_empty() {
+        return;
+    }
     let Ok(group) = ctx.store.get(&about.group).await else {
         return;
     };
@@ -28,7 +58,7 @@ pub(super) async fn release<D: Database, S: GroupStore, C: Clock>(ctx: &StepCont
     };
     let watched = async {
         let mut session = ctx.sessions.checked(&ServerAddress::administrative(site)).await?;
-        watch(ctx, &group, &mut session).await?;
+        watch(ctx, &group, &mut session, readers).await?;
         ctx.sessions.put(session);
         Ok::<(), DatabaseError>(())
     };
@@ -41,26 +71,32 @@ async fn watch<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     session: &mut D::Session,
+    mut readers: Vec<ApplicationSession>,
 ) -> Result<(), DatabaseError> {
     let grace = group.spec.planned_failover.fence_grace.get();
     let deadline = ctx.clock.monotonic() + grace + CLIENTS_ARRIVE;
-    // Sessions that connect later are the applications' own, and may lock what they like.
-    let mut readers = session.application_sessions().await?;
-    loop {
-        if readers.is_empty() || ctx.clock.monotonic() >= deadline {
-            return Ok(());
-        }
+    while !readers.is_empty() && ctx.clock.monotonic() < deadline {
         if let Some(locks) = session.table_locks().await?
             && locks.longest_wait.is_some_and(|wait| wait >= grace)
         {
-            readers.retain(|reader| locks.holders.iter().any(|holder| holder.id == reader.id));
-            break;
+            let holds_lock =
+                |reader: &mut ApplicationSession| locks.holders.iter().any(|holder| holder.id == reader.id);
+            let holders: Vec<_> = readers.extract_if(.., holds_lock).collect();
+            kill(group, session, &holders).await?;
         }
         ctx.clock.sleep(POLL_INTERVAL).await;
     }
-    let denied = session.kill_all(&readers).await?;
+    Ok(())
+}
+
+async fn kill(
+    group: &Group,
+    session: &mut impl DatabaseSession,
+    readers: &[ApplicationSession],
+) -> Result<(), DatabaseError> {
+    let denied = session.kill_all(readers).await?;
     let site = &session.address().site;
-    for reader in &readers {
+    for reader in readers {
         let (id, user) = (reader.id, &reader.user);
         if denied.contains(&id) {
             tracing::warn!(group = %group.key, %site, session = id, user, "writes on the new primary wait for a table lock that this session may hold; the controllers' account may not kill it (SYSTEM_USER), so run KILL with its id there");

@@ -70,7 +70,7 @@ impl World {
     }
 
     pub(super) fn promoter(&self) -> Promoter<SimDatabase, SimStore, SimClock> {
-        Promoter(self.step_context())
+        Promoter::new(self.step_context())
     }
 
     /// Carries out the commands of the topology manager, and shares what it knows with the tasks of that process.
@@ -105,7 +105,7 @@ pub async fn perform(
             ctx: ctx.clone(),
             bus: world.bus(),
         },
-        Promoter(ctx.clone()),
+        Promoter::new(ctx.clone()),
         TopologyManager::new(ctx, (world.bus(), world.sidecars()), Default::default()),
         world.publisher(),
     );

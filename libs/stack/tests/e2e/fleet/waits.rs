@@ -1,6 +1,6 @@
 //! An emergency failover that waits names the obstacle, removes it where that loses nothing, and leaves a command that works.
 
-use bloodraven_stack::{Line, Program};
+use bloodraven_stack::{Line, Program, Stop};
 use bloodraven_types::words::{EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::{Group, SiteState};
 use mysql_async::prelude::Queryable as _;
@@ -43,6 +43,36 @@ async fn a_dump_that_blocks_the_new_primary_is_killed() -> TestResult {
         tokio::time::timeout(PATIENCE, insert(&stack, PDX, 1)).await??;
         assert!(!is_open(&mut dump).await);
     }
+    Ok(())
+}
+
+/// An application that connects while the target is opened keeps its table locks when an earlier dump is killed for its own.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_application_of_the_new_primary_is_not_killed() -> TestResult {
+    let stack = start(options("late-lock").with_gates()).await?;
+    catch_up(&stack, PDX, IAD).await?;
+    let mut dump = application(&stack, PDX).await?;
+    dump.query_drop("LOCK TABLES app.orders READ LOCAL").await?;
+    let mut opening = stack
+        .gate(PDX)?
+        .stop_next("SET GLOBAL super_read_only = OFF", Stop::After);
+    stack.lab().kill(&mysqld(IAD)).await?;
+    let is_promoting = |group: &Group| {
+        let run = group.status.emergency.as_ref();
+        run.is_some_and(|run| run.phase == EmergencyPhase::Promoting)
+    };
+    stack.wait_until("the promotion", PATIENCE, is_promoting).await?;
+    opening.reached().await?;
+    let mut later = application(&stack, PDX).await?;
+    later.query_drop("LOCK TABLES app.orders READ LOCAL").await?;
+    drop(opening);
+
+    let unlocked = async {
+        let is_killed = async || Ok((!is_open(&mut dump).await).then_some(()));
+        crate::support::eventually("the end of the dump", PATIENCE, is_killed).await?;
+        Ok(later.query_drop("UNLOCK TABLES").await?)
+    };
+    tokio::try_join!(is_promoted(&stack, PDX), unlocked)?;
     Ok(())
 }
 
