@@ -2,6 +2,7 @@
 //! and the alert rules, played by promtool.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod caches;
 mod objects;
 mod values;
 

@@ -143,13 +143,13 @@ const FOREIGN: [(&str, &str, &str); 4] = [
 ];
 
 /// An API server with the kinds that the charts know, and its administrator.
-struct ApiServer {
-    lab: Lab,
+pub(crate) struct ApiServer {
+    pub(crate) lab: Lab,
     kubeconfig: PathBuf,
 }
 
 impl ApiServer {
-    async fn up(name: &str, definitions: Option<PathBuf>) -> Self {
+    pub(crate) async fn up(name: &str, definitions: Option<PathBuf>) -> Self {
         let mut options = LabOptions::for_test(name)
             .with_kube()
             .with_api("apps/v1")
@@ -165,7 +165,7 @@ impl ApiServer {
         server
     }
 
-    fn kubectl(&self, arguments: &[&str]) -> String {
+    pub(crate) fn kubectl(&self, arguments: &[&str]) -> String {
         let mut command = Command::new(kubectl().unwrap());
         command.env("KUBECONFIG", &self.kubeconfig).args(arguments);
         let output = command.output().unwrap();
@@ -173,14 +173,19 @@ impl ApiServer {
         text(&output.stdout)
     }
 
-    fn apply(&self, content: &str, flags: &[&str]) -> String {
+    pub(crate) fn apply(&self, content: &str, flags: &[&str]) -> String {
         let file = self.lab.dir().join("rendered.yaml");
         std::fs::write(&file, content).unwrap();
         self.kubectl(&[&["apply", "--filename", file.to_str().unwrap()], flags].concat())
     }
 
     /// Installs or upgrades a release; what helm prints, or why it refused.
-    fn install(&self, release: &str, [chart, namespace]: [&str; 2], values: &[&str]) -> Result<String, String> {
+    pub(crate) fn install(
+        &self,
+        release: &str,
+        [chart, namespace]: [&str; 2],
+        values: &[&str],
+    ) -> Result<String, String> {
         let kubeconfig = self.kubeconfig.to_str().unwrap();
         let arguments = ["upgrade", "--install", release, "--kubeconfig", kubeconfig];
         let output = helm(&arguments, [chart, namespace], values);

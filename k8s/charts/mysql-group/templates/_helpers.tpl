@@ -84,6 +84,16 @@ under its own id, so an id that was another server's would lose writes. All are 
 {{- end -}}
 {{- end -}}
 
+{{/*
+Not empty if the site's cache is installed with the default update strategy. Server-side apply cannot remove the defaulted rollingUpdate,
+and the API server refuses it beside OnDelete, so such a StatefulSet keeps its strategy until the user patches it.
+*/}}
+{{- define "mysql-group.rollsCache" -}}
+{{- $name := printf "cache-%s-%s" (include "mysql-group.group" .root) .site -}}
+{{- $found := lookup "apps/v1" "StatefulSet" .root.Release.Namespace $name -}}
+{{- if eq (dig "spec" "updateStrategy" "type" "" $found) "RollingUpdate" }}{{ $name }}{{ end -}}
+{{- end -}}
+
 {{- define "mysql-group.firstPrimary" -}}
 {{- $first := .Values.firstPrimary -}}
 {{- range .Values.sites -}}

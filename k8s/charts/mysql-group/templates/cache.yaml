@@ -62,6 +62,12 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   replicas: 1
+  # An upgrade must not restart all caches at once: see k8s/README.md for the order.
+  {{- if not (include "mysql-group.rollsCache" (dict "root" $ "site" .name)) }}
+  updateStrategy:
+    type: OnDelete
+    rollingUpdate: null
+  {{- end }}
   serviceName: "cache-{{ $group }}-{{ .name }}"
   selector:
     matchLabels: &labels
