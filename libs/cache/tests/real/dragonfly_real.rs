@@ -3,8 +3,8 @@
 
 use bloodraven_lab::{CacheProgram, DRAGONFLY_VARIABLE};
 
-use crate::dragonfly;
 use crate::fixture::TestResult;
+use crate::{dragonfly, transcript};
 
 /// The server to test on.
 fn server() -> TestResult<CacheProgram> {
@@ -51,4 +51,11 @@ async fn real_dragonfly_comes_back_with_old_data() -> TestResult {
 #[ignore = "needs a Dragonfly server: name one by BLOODRAVEN_DRAGONFLY"]
 async fn real_dragonfly_keeps_its_data() -> TestResult {
     dragonfly::keeps_its_data(server()?).await
+}
+
+/// The transcript that the stand-in is held to has the replies of the real server.
+#[tokio::test]
+#[ignore = "needs a Dragonfly server: name one by BLOODRAVEN_DRAGONFLY"]
+async fn real_dragonfly_replies_as_recorded() -> TestResult {
+    transcript::verify_recording(server()?).await
 }

@@ -6,4 +6,5 @@ mod dragonfly;
 mod dragonfly_real;
 mod fixture;
 mod tls;
+mod transcript;
 mod valkey;

@@ -1,6 +1,6 @@
 //! A stand-in for a Dragonfly server, for tests where the real one is not available. It speaks RESP2, replicates to other
-//! stand-ins, and fails over with the replies and hazards of version 1.40.1. No test compares its replies with those of a
-//! real server.
+//! stand-ins, and fails over with the replies and hazards of version 1.40.1. `libs/cache/tests/real/dragonfly.transcript` holds it to
+//! replies that were recorded from that version.
 //!
 //! ```text
 //! REPLTAKEOVER to a replica ─► request over its link ─► master locks (-LOADING), catches it up, replies, exits 0
