@@ -6,7 +6,7 @@ use bloodraven_controllers::common::watched_groups;
 use bloodraven_controllers::dragonfly_promoter::{PassReport, check_cache, look_after, without_cache_is_gone};
 use bloodraven_service::Context;
 use bloodraven_types::Group;
-use bloodraven_types::cache::CacheSiteRole;
+
 use bloodraven_types::group::CACHE_READY_CONDITION;
 use bloodraven_worker::{Clients, group_news};
 use futures::StreamExt;
@@ -27,7 +27,7 @@ pub(crate) fn describe() {
         READY,
         "Whether one cache of a group is the master and all others replicate from it."
     );
-    metrics::describe_gauge!(MASTER_UP, "Whether the cache master of a group answers.");
+    metrics::describe_gauge!(MASTER_UP, "Whether the cache master of a group responds.");
     metrics::describe_counter!(
         LOSSES,
         "Failures of a cache master that may have lost sessions, by group."
@@ -55,9 +55,13 @@ pub(crate) fn spawn(context: &Context<PromoterConfig>, clients: &Clients, ctx: P
                 async move { passwords.refresh(&group).await }
             };
             let kept = look_after(ctx.clone(), feed.subscribe(), read_password, report);
-            let cancel = cancel.clone();
+            let (cancel, key) = (cancel.clone(), feed.latest().key.clone());
             tasks.spawn(name, async move {
                 cancel.run_until_cancelled(kept).await;
+                // The exporter cannot remove a series, and the last value of a deleted group would keep its alert firing.
+                metrics::gauge!(MASTER_UP, "namespace" => key.namespace.clone(), "group" => key.name.clone())
+                    .set(f64::NAN);
+                metrics::gauge!(READY, "namespace" => key.namespace, "group" => key.name).set(f64::NAN);
             });
         },
     );
@@ -86,12 +90,11 @@ fn report(group: &Group, tended: &PassReport) {
     // Also by zero: a counter that first appears at one shows no increase.
     metrics::counter!(LOSSES, "namespace" => namespace.clone(), "group" => name.clone())
         .increment(u64::from(tended.lost_sessions));
-    if let (Some(ready), Some(status)) = (group.condition(CACHE_READY_CONDITION), &group.status.dragonfly) {
-        let has_master = status.sites.iter().any(|site| site.role == CacheSiteRole::Master);
+    metrics::gauge!(MASTER_UP, "namespace" => namespace.clone(), "group" => name.clone())
+        .set(f64::from(tended.has_master));
+    if let Some(ready) = group.condition(CACHE_READY_CONDITION) {
         metrics::gauge!(READY, "namespace" => namespace.clone(), "group" => name.clone())
             .set(f64::from(ready.status == "True"));
-        metrics::gauge!(MASTER_UP, "namespace" => namespace.clone(), "group" => name.clone())
-            .set(f64::from(has_master));
     }
     if let Some((target, result)) = &tended.promoted {
         metrics::counter!(

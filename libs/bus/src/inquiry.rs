@@ -16,7 +16,7 @@ use crate::connection::Connection;
 use crate::error::{Error, Result};
 
 /// How long the dragonfly promoter may take to check two caches that do not answer, and to repair one.
-const CACHE_CHECK: Duration = Duration::from_secs(10);
+const CACHE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many groups' caches are checked at once. A cache that does not answer must not delay the other groups.
 const CACHE_CHECKS_AT_ONCE: usize = 64;
 
@@ -39,7 +39,13 @@ pub async fn ask_site(
 
 /// Asks the dragonfly promoter what keeps a cache from moving.
 pub(crate) async fn ask_cache(client: &Client, inquiry: &CacheInquiry) -> Option<CacheObstacle> {
-    let answer = ask(client, cache_inquiry(), serde_json::to_vec(inquiry).ok()?, CACHE_CHECK).await?;
+    let answer = ask(
+        client,
+        cache_inquiry(),
+        serde_json::to_vec(inquiry).ok()?,
+        CACHE_CHECK_TIMEOUT,
+    )
+    .await?;
     serde_json::from_slice(&answer).ok()?
 }
 

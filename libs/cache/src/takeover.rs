@@ -19,7 +19,7 @@ pub(crate) async fn take_over(
     connections: &Connections,
     takeover: &CacheTakeover,
 ) -> Result<CacheTaken, TakeoverError> {
-    // These connections never become warm again: a late answer must not be taken for that of another command.
+    // A connection that carries the takeover is never reused: a late answer must not be taken for that of another command.
     let sides = async {
         tokio::try_join!(
             connect(connections, &takeover.source),
@@ -32,7 +32,11 @@ pub(crate) async fn take_over(
     let ((source, master), (mut target, replica)) = sides.map_err(not_sent)?;
     check(takeover, &master, &replica)?;
     match replica.engine {
-        CacheEngine::Dragonfly => dragonfly(&mut target, takeover, &replica).await,
+        CacheEngine::Dragonfly => {
+            // No command goes to the source. It is polled right after a failure, when there is no time to connect across sites.
+            connections.put(source);
+            dragonfly(&mut target, takeover, &replica).await
+        }
         CacheEngine::Valkey | CacheEngine::Redis => {
             let handover = Handover {
                 connections,

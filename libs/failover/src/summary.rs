@@ -74,6 +74,20 @@ fn cache_ready(group: &Group) -> Option<Finding> {
     group.spec.dragonfly.as_ref().filter(|cache| cache.enabled)?;
     let status = group.status.dragonfly.as_deref()?;
 
+    // The phase is not updated while a run or a hold owns the group. The sites are.
+    if let Some(site) = status.sites.iter().find(|site| !site.ready)
+        && matches!(status.phase, CachePhase::Ready | CachePhase::Reconciling)
+    {
+        return Some(Finding {
+            holds: false,
+            reason: if cache_topology::has_master(status) {
+                "Degraded"
+            } else {
+                "NoMaster"
+            },
+            message: format!("the cache of \"{}\" is not ready", site.name),
+        });
+    }
     let (holds, reason) = match status.phase {
         CachePhase::Disabled | CachePhase::Reconciling => return None,
         CachePhase::Ready => (true, "Replicating"),

@@ -62,7 +62,7 @@ async fn sentinel_is_noticed() -> TestResult {
     Ok(())
 }
 
-/// A replica that is told to reconnect is online again afterwards, and its takeover works. spec: X-CCH-02
+/// After a forced reconnection a replica is online again and can take over. spec: X-CCH-02
 #[tokio::test]
 async fn a_reconnected_replica_takes_over() -> TestResult {
     for program in engines() {

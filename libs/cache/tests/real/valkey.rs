@@ -156,9 +156,10 @@ async fn a_target_that_loses_its_connection_is_given_up() -> TestResult {
     cut?;
     let error = taken.unwrap_err().to_string();
     assert!(
-        error.contains("lost its connection") && error.contains("ABORT: "),
+        error.contains("lost its connection") && error.ends_with("ABORT: OK"),
         "{error}"
     );
+    assert!(caches.cache.observe(&caches.address("iad")).await?.is_master());
     caches.write_keys("iad", 2).await?;
     caches.sees("pdx", "both keys", |seen| seen.keys == Some(2)).await?;
     Ok(())

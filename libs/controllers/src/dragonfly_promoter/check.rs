@@ -10,14 +10,14 @@ use bloodraven_types::Group;
 use bloodraven_types::cache::CacheObstacleKind::{Lasting, Temporary};
 use bloodraven_types::cache::{CacheInquiry, CacheObstacle};
 
-use super::CacheContext;
 use super::looks::{add_pod, look_at};
 use super::topology::attach;
+use super::{CacheContext, cut_stalled_clients};
 use crate::common::time::timeout;
 
 /// How long the target is watched. It is longer than the second in which a Valkey replica acknowledges.
-const WATCH_FOR: Duration = Duration::from_millis(1500);
-const INTERVAL: Duration = Duration::from_millis(20);
+const CHECK_TIMEOUT: Duration = Duration::from_millis(1500);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What keeps the target's cache from taking over; nothing if it can, or if the group cannot be read. `read_password` is awaited first.
 pub async fn check_cache<
@@ -33,7 +33,7 @@ pub async fn check_cache<
     read_password: impl FnOnce(Arc<Group>) -> F,
 ) -> Option<CacheObstacle> {
     let key = inquiry.key();
-    let Some(passed) = timeout(&ctx.ctx.clock, WATCH_FOR, ctx.gate.pass(&key)).await else {
+    let Some(passed) = timeout(&ctx.ctx.clock, CHECK_TIMEOUT, ctx.gate.pass(&key)).await else {
         return Some(CacheObstacle::new(Temporary, "the role of a cache is being changed"));
     };
     let group = Arc::new(ctx.ctx.store.get(&key).await.ok()?);
@@ -70,12 +70,15 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Check<
             .collect();
         let pair = addresses.first().zip(addresses.get(1));
         let repairable = pair.filter(|_| self.may_repair);
-        let deadline = ctx.ctx.clock.monotonic() + WATCH_FOR;
+        let mut deadline = None;
         let (mut first, mut pods, mut was_attached) = (None, None, false);
         loop {
             let mut looks = look_at(ctx, &addresses).await;
             add_pod(ctx, group, &mut looks, &mut pods).await;
-            let is_last = ctx.ctx.clock.monotonic() >= deadline;
+            // The time counts from the end of the first poll. With a slow API server that poll would otherwise be the only one, and one
+            // poll cannot show progress.
+            let now = ctx.ctx.clock.monotonic();
+            let is_last = now >= *deadline.get_or_insert(now + CHECK_TIMEOUT);
             match (pairing(group, sites, &looks, ctx.ctx.clock.now()), repairable) {
                 (Pairing::Obstructed(obstacle), _) => return Ok(Some(obstacle)),
                 (Pairing::Attachable, Some((source, target))) if !was_attached => {
@@ -97,7 +100,9 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Check<
                     };
                     let (wanted, began_at) = *first.get_or_insert((source_offset, target_offset));
                     if is_online && target_offset >= wanted {
-                        self.cut_stalled_clients(repairable.map(|(source, _)| source)).await;
+                        if let Some((source, _)) = repairable {
+                            cut_stalled_clients(&ctx.cache, source).await;
+                        }
                         return Ok(None);
                     }
                     if is_last && (was_attached || (is_online && target_offset > began_at)) {
@@ -112,19 +117,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Check<
                     }
                 }
             }
-            ctx.ctx.clock.sleep(INTERVAL).await;
-        }
-    }
-
-    /// The takeover would disconnect them anyway. Best effort: most takeovers have no such client.
-    async fn cut_stalled_clients(&self, source: Option<&CacheAddress>) {
-        let Some(source) = source else { return };
-        match self.ctx.cache.cut_stalled_clients(source).await {
-            Ok(0) => {}
-            Ok(count) => {
-                tracing::warn!(group = %source.group, cache = %source, count, "disconnected clients that do not read their replies")
-            }
-            Err(error) => tracing::warn!(group = %source.group, %error, "cannot check the cache for stalled clients"),
+            ctx.ctx.clock.sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -9,7 +9,7 @@ use bloodraven_types::{Group, SiteName, Timestamp};
 use super::CacheContext;
 
 /// How often the master's pod is read while its process stays the same.
-const POD_EVERY: Duration = Duration::from_secs(30);
+const POD_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The pods of the master's site as they were last read.
 #[derive(Debug)]
@@ -87,7 +87,7 @@ pub(super) async fn add_pod<K: Cache, L: CachePublication, D: Database, S: Group
         CacheLook::Seen(seen) => {
             let master = (site.clone(), seen.replication_id.clone());
             known.take_if(|known| known.master != master);
-            if known.as_ref().is_none_or(|known| now >= known.at + POD_EVERY)
+            if known.as_ref().is_none_or(|known| now >= known.at + POD_POLL_INTERVAL)
                 && let Ok(pods) = ctx.labels.cache_pods(group, site).await
             {
                 *known = Some(MasterPods { master, pods, at: now });

@@ -6,6 +6,7 @@
 //! ```
 
 mod check;
+mod failure;
 mod gate;
 mod looks;
 mod promotion;
@@ -62,14 +63,15 @@ fn failed(reason: Reason, detail: String) -> Fact {
     })
 }
 
-/// The cache does not move, and a master with all sessions is known.
-fn left_behind(reason: Reason, detail: String) -> Fact {
-    Fact::CacheFailed(CacheFailed {
-        reason,
-        detail,
-        deferred: false,
-        data_intact: true,
-    })
+/// Disconnects the clients that would block a takeover. A failure is only logged, since most takeovers have no such client.
+async fn cut_stalled_clients<K: Cache>(cache: &K, master: &CacheAddress) {
+    match cache.cut_stalled_clients(master).await {
+        Ok(0) => {}
+        Ok(count) => {
+            tracing::warn!(group = %master.group, cache = %master, count, "disconnected clients that do not read their replies");
+        }
+        Err(error) => tracing::warn!(group = %master.group, %error, "cannot check the cache for stalled clients"),
+    }
 }
 
 /// Reads a cache while MySQL is fenced, when one that does not answer must not be waited for (PF-DFY-01).

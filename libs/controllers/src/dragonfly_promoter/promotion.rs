@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::cache_topology::{CacheAction, LeadCause, record_master};
+use bloodraven_failover::cache_topology::{CacheAction, LeadCause, record_candidate, record_master};
 use bloodraven_failover::deadlines;
 use bloodraven_ports::{Cache, CacheAddress, CachePublication, CacheTakeover, Clock, Database, GroupStore, StoreError};
 use bloodraven_types::cache::{CachePhase, CachePromotion, CachePromotionResult, DragonflyStatus};
 use bloodraven_types::{EventReason, Group, SiteName, StepState};
 
-use super::CacheContext;
 use super::topology::PassReport;
+use super::{CacheContext, cut_stalled_clients};
 
 /// How long a server that was told to lead may take until it says so.
 const SETTLES: Duration = Duration::from_secs(15);
@@ -38,6 +38,8 @@ pub(super) async fn promote<K: Cache, L: CachePublication, D: Database, S: Group
         CacheAction::Lead { source, target, .. } => (source.clone(), target.clone(), None),
         CacheAction::Follow { .. } => return None,
     };
+    // Part of the intent: if this process exits after the command, the next one must not take the new master for a stale one.
+    record_candidate(&mut status, &target);
     status.promotion = Some(CachePromotion {
         source,
         target: target.clone(),
@@ -130,9 +132,7 @@ async fn take_over<K: Cache, L: CachePublication, D: Database, S: GroupStore, C:
         timeout_seconds,
         reply_grace: deadlines::CACHE_REPLY,
     };
-    if let Err(error) = ctx.cache.cut_stalled_clients(&from).await {
-        tracing::warn!(group = %group.key, %error, "cannot check the cache for stalled clients");
-    }
+    cut_stalled_clients(&ctx.cache, &from).await;
     let taken = ctx.cache.take_over(&asked).await.map_err(|error| error.to_string())?;
     Ok(Promoted {
         result: CachePromotionResult::Success,

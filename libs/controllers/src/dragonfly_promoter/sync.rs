@@ -9,14 +9,15 @@ use bloodraven_types::command::SyncCache;
 use bloodraven_types::fact::{CacheOffset, CacheSynced, Fact};
 use bloodraven_types::{Group, Reason, RunId};
 
-use super::{CacheContext, MysqlWatch, failed, left_behind, observe_promptly};
+use super::failure::cache_failure;
+use super::{CacheContext, MysqlWatch, observe_promptly};
 use crate::common::step_context::{CancelFlag, GivenCommand, Refused};
 use crate::common::time::timeout;
 
 /// Between two looks at the target cache.
 const INTERVAL: Duration = Duration::from_millis(20);
-/// How long the last look before a stall is declared may take: one round trip between distant sites.
-const LAST_ANSWER: Duration = Duration::from_millis(250);
+/// The shortest timeout of a poll: one round trip between distant sites.
+const MIN_POLL_TIMEOUT: Duration = Duration::from_millis(250);
 /// Between two looks at MySQL meanwhile.
 const MYSQL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -41,10 +42,10 @@ pub async fn sync_cache<K: Cache, L: CachePublication, D: Database, S: GroupStor
             "\"{}\" or \"{}\" has no cache in spec.sites",
             command.source, command.target
         );
-        return Ok(left_behind(Reason::DragonflySyncTimeout, detail));
+        return Ok(not_synced(ctx, &group, detail).await);
     };
     let fact = match command.source_offset {
-        None => capture(ctx, given.about.run_id, &source, &target).await,
+        None => capture(ctx, &group, given.about.run_id, &source, &target).await,
         Some(offset) => wait(ctx, given, cancel, &group, &target, offset).await?,
     };
     if matches!(fact, Fact::CacheSynced(_)) {
@@ -56,6 +57,7 @@ pub async fn sync_cache<K: Cache, L: CachePublication, D: Database, S: GroupStor
 /// Both caches are looked at at once: a target that has the source's offset by then needs no wait, and no write for one.
 async fn capture<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
+    group: &Group,
     run: RunId,
     source: &CacheAddress,
     target: &CacheAddress,
@@ -65,7 +67,7 @@ async fn capture<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: C
         Ok(_) => {
             // The role is elsewhere: nothing is captured of a cache that does not lead (PF-DFY-05).
             let detail = format!("the cache of \"{}\" is no master", source.site);
-            return failed(Reason::DragonflySyncTimeout, detail);
+            return not_synced(ctx, group, detail).await;
         }
         Err(error) => {
             tracing::warn!(cache = %source, %error, "the source cache's offset cannot be read");
@@ -85,7 +87,7 @@ async fn capture<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: C
             }),
             None => Fact::CacheOffset(CacheOffset { offset: Some(offset) }),
         },
-        Err(error) => left_behind(Reason::DragonflySyncTimeout, error.to_string()),
+        Err(error) => not_synced(ctx, group, error.to_string()).await,
     }
 }
 
@@ -102,7 +104,7 @@ async fn wait<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Cloc
     let mut next_look = clock.monotonic() + MYSQL_INTERVAL;
     let (mut progress, mut stalls_at) = (None, clock.monotonic() + deadlines::CACHE_STALL);
     loop {
-        let left = stalls_at.saturating_sub(clock.monotonic()).max(LAST_ANSWER);
+        let left = stalls_at.saturating_sub(clock.monotonic()).max(MIN_POLL_TIMEOUT);
         let last = match timeout(clock, left, ctx.cache.observe(target)).await {
             Some(Ok(seen)) => {
                 if let Some(target_offset) = reached(&seen, &None, offset) {
@@ -130,7 +132,7 @@ async fn wait<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Cloc
                 "the cache of \"{}\" did not reach the source's offset: {last}",
                 target.site
             );
-            return Ok(left_behind(Reason::DragonflySyncTimeout, detail));
+            return Ok(not_synced(ctx, group, detail).await);
         }
         if cancel.is_set() {
             return Err(Refused::Cancelled);
@@ -143,6 +145,14 @@ async fn wait<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Cloc
         }
         clock.sleep(INTERVAL).await;
     }
+}
+
+async fn not_synced<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+    ctx: &CacheContext<K, L, D, S, C>,
+    group: &Group,
+    detail: String,
+) -> Fact {
+    Fact::CacheFailed(cache_failure(ctx, group, Reason::DragonflySyncTimeout, detail).await)
 }
 
 /// The target's offset, when it is a complete replica of that history and has come that far.

@@ -1,7 +1,7 @@
 //! The takeover: asked for once, by the process that first heard the command, and finished only on a success that it was told.
 
 use std::collections::BTreeMap;
-use std::future::ready;
+
 use std::time::Duration;
 
 use bloodraven_failover::deadlines;
@@ -13,18 +13,14 @@ use bloodraven_types::command::TakeOverCache;
 use bloodraven_types::fact::{CacheFailed, CacheTakenOver, Fact};
 use bloodraven_types::{Group, Reason, RunId, SiteName};
 
-use futures::stream::{FuturesUnordered, StreamExt as _};
-
+use super::failure::cache_failure;
 use super::gate::Moved;
-use super::{CacheContext, MysqlWatch, another_writer, failed, left_behind, observe_promptly};
+use super::{CacheContext, MysqlWatch, another_writer, failed, observe_promptly};
 use crate::common::step_context::{CLAIM_HOLDS_FOR, CancelFlag, GivenCommand, Refused};
 use crate::common::time::timeout;
 
 /// Between two looks at MySQL that does not answer.
 const RETRY: Duration = Duration::from_millis(500);
-
-/// How long the caches may take, after a failed takeover, to show that the sessions are still there. MySQL is fenced meanwhile.
-const INTACT_WITHIN: Duration = Duration::from_millis(300);
 
 struct Takeover<'a, K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> {
     ctx: &'a CacheContext<K, L, D, S, C>,
@@ -67,7 +63,9 @@ pub async fn take_over_cache<K: Cache, L: CachePublication, D: Database, S: Grou
     }
     let gate = ctx.gate.pass(&given.about.group);
     let Some(_passed) = timeout(&ctx.ctx.clock, takeover.time_to_begin(), gate).await else {
-        return Ok(too_late("other work on the caches did not end in time"));
+        return Ok(takeover
+            .too_late(&claimed.group, "other work on the caches did not end in time")
+            .await);
     };
     Box::pin(takeover.behind_the_gate(claimed)).await
 }
@@ -162,7 +160,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
                 "\"{}\" or \"{}\" has no cache in spec.sites",
                 command.source, command.target
             );
-            return Ok(left_behind(Reason::DragonflyPromotionFailed, detail));
+            return Ok(self.not_moved(group, detail).await);
         };
         let (mysql, detail) = futures::join!(self.prove_mysql(group), self.not_takeable(&source, &target));
         if let Some(fact) = mysql? {
@@ -172,7 +170,9 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
             return Ok(self.not_moved(group, detail).await);
         }
         if self.time_to_begin().is_zero() {
-            return Ok(too_late("what has to be proven before took too long"));
+            return Ok(self
+                .too_late(group, "the checks before the takeover took too long")
+                .await);
         }
         // The claim is looked at right before the label goes and right before the one command (PF-DFY-06): the second look is taken
         // while the label goes, and once more when that took its time.
@@ -291,36 +291,17 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
         futures::join!(label, self.not_moved(group, detail.to_owned())).1
     }
 
-    /// The failure, and whether the sessions are still at the source or have reached the target after all (PF-DFY-08).
     async fn not_moved(&self, group: &Group, detail: String) -> Fact {
-        let command = &self.given.command;
-        let captured = self.ctx.memory.history(self.given.about.run_id);
-        let recorded = group
-            .status
-            .dragonfly
-            .as_ref()
-            .and_then(|status| status.master_replication_id.as_ref());
-        let history = captured.as_ref().or(recorded);
-        let has_sessions = async |site: &SiteName| {
-            let seen = self.ctx.cache.observe(&CacheAddress::of(group, site)?).await.ok()?;
-            // A target that is a master now has either taken over or restarted since the takeover was asked for.
-            let asked = group.run()?.dragonfly.as_ref()?.takeover.as_ref()?.intent_time;
-            let is_same_process = seen
-                .uptime
-                .is_some_and(|uptime| uptime > self.ctx.ctx.clock.now().since(asked));
-            let is_source = history.is_some() && seen.replication_id.as_ref() == history;
-            (seen.is_master() && (is_source || is_same_process)).then_some(())
-        };
-        let answers: FuturesUnordered<_> = [&command.source, &command.target]
-            .into_iter()
-            .map(has_sessions)
-            .collect();
-        let is_intact = answers.any(|answer| ready(answer.is_some()));
-        if timeout(&self.ctx.ctx.clock, INTACT_WITHIN, is_intact).await == Some(true) {
-            left_behind(Reason::DragonflyPromotionFailed, detail)
-        } else {
-            failed(Reason::DragonflyPromotionFailed, detail)
-        }
+        Fact::CacheFailed(cache_failure(self.ctx, group, Reason::DragonflyPromotionFailed, detail).await)
+    }
+
+    /// Deferred: no command was sent to any cache.
+    async fn too_late(&self, group: &Group, why: &str) -> Fact {
+        let failure = cache_failure(self.ctx, group, Reason::DragonflyPromotionFailed, why.to_owned()).await;
+        Fact::CacheFailed(CacheFailed {
+            deferred: true,
+            ..failure
+        })
     }
 
     async fn label(&self, group: &Group, site: &SiteName, role: CacheSiteRole, traffic: bool) {
@@ -334,16 +315,6 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
             tracing::warn!(run = %self.given.about.run_id, %error, "the cache's labels are not as they should be");
         }
     }
-}
-
-/// Deferred: nothing was asked of any cache.
-fn too_late(why: &str) -> Fact {
-    Fact::CacheFailed(CacheFailed {
-        reason: Reason::DragonflyPromotionFailed,
-        detail: why.to_owned(),
-        deferred: true,
-        data_intact: true,
-    })
 }
 
 /// A master that came back with another or a shorter history is not the one that was captured (report B66).

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::cache_topology::{CacheAction, CachePlan, CacheTopology, is_attached};
+use bloodraven_failover::cache_topology::{CacheAction, CachePlan, CacheTopology, has_master, is_attached};
 use bloodraven_failover::claim::{self, Claim};
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheLabels, CachePublication, Clock, Database, GroupStore};
 use bloodraven_types::cache::{CachePromotionResult, DragonflyStatus};
@@ -33,6 +33,8 @@ pub struct PassReport {
     pub promoted: Option<(SiteName, CachePromotionResult)>,
     /// A cache that was attached.
     pub attached: Option<SiteName>,
+    /// Whether a master responded in this pass.
+    pub has_master: bool,
     /// Whether a master has failed in a way that may have lost sessions.
     pub lost_sessions: bool,
     /// Whether the next pass is due at once, because this one has changed a role or rested on an outdated group.
@@ -109,6 +111,7 @@ impl CacheReconciler {
         tended.errors.extend(compared.err().map(|error| error.to_string()));
         let mut topology = self.topology.clone();
         let plan = topology.look(group, &looks, ctx.ctx.clock.now());
+        tended.has_master = has_master(&plan.status);
         if plan.labels.is_none() {
             self.labelled = None;
         }

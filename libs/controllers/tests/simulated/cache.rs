@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bloodraven_controllers::CancelFlag;
 use bloodraven_controllers::common::commands::Work as _;
-use bloodraven_controllers::dragonfly_promoter::{CacheContext, CacheReconciler, DragonflyPromoter};
-use bloodraven_ports::{CacheLabels, CachePod, CachePublication, PublicationError};
+use bloodraven_controllers::dragonfly_promoter::{CacheContext, CacheReconciler, DragonflyPromoter, check_cache};
+use bloodraven_ports::{CacheLabels, CachePod, CachePublication, Clock as _, PublicationError};
 use bloodraven_sim::cache::{CacheAnswers, SimCacheServer, SimCaches, TakeoverFault};
 use bloodraven_sim::clock::SimClock;
 use bloodraven_sim::database::SimDatabase;
@@ -16,7 +16,7 @@ use bloodraven_sim::processes::EndedAfter;
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET};
 use bloodraven_sim::store::SimStore;
 use bloodraven_sim::{Setting, World};
-use bloodraven_types::cache::CacheSiteRole;
+use bloodraven_types::cache::{CacheInquiry, CacheSiteRole, StaleReason};
 use bloodraven_types::group::FailoverRecord;
 use bloodraven_types::record::{OffsetState, Sessions};
 use bloodraven_types::words::OnSyncTimeout::{self, Fail, Proceed};
@@ -32,10 +32,14 @@ struct Labels {
     lost: Arc<AtomicU32>,
     /// Whether every pod was deleted.
     deleted: Arc<AtomicBool>,
+    /// How long the API server takes to list pods.
+    list_time: Duration,
+    clock: SimClock,
 }
 
 impl CachePublication for Labels {
     async fn cache_pods(&self, group: &Group, site: &SiteName) -> Result<Vec<CachePod>, PublicationError> {
+        self.clock.sleep(self.list_time).await;
         if self.deleted.load(Ordering::Relaxed) {
             return Ok(Vec::new());
         }
@@ -72,6 +76,8 @@ impl Scene {
             caches: caches.clone(),
             lost: Arc::default(),
             deleted: Arc::default(),
+            list_time: Duration::ZERO,
+            clock: world.step_context().clock,
         };
         Self { world, caches, labels }
     }
@@ -289,6 +295,88 @@ fn admission_repairs_the_cache() {
         let caches = scene.caches.state();
         assert_eq!(caches.servers[&SiteName::new(TARGET)].offset, caches.acknowledged);
     }
+}
+
+/// A slow API server does not make a replica that is briefly behind count as stalled. spec: X-CCH-02
+#[test]
+fn a_slow_api_server_is_no_stalled_link() {
+    let mut scene = Scene::new(Fail);
+    scene.tend(2);
+    scene.labels.list_time = Duration::from_secs(3);
+    scene.change(TARGET, |server| server.offset -= 1);
+    let DragonflyPromoter(ctx) = scene.promoter();
+    let inquiry = CacheInquiry::new(&scene.world.group().key, &SOURCE.into(), &TARGET.into(), true);
+    let replicating = async {
+        scene.world.time.sleep(Duration::from_secs(1)).await;
+        scene.change(TARGET, |server| server.offset += 1);
+    };
+    let checking = Box::pin(check_cache(&ctx, &inquiry, |_| async {}));
+    let (obstacle, ()) = scene
+        .world
+        .run(async { futures::join!(checking, replicating) })
+        .unwrap();
+    assert_eq!(obstacle, None);
+}
+
+/// A target that stalls has lost no session while its source lives, and sessions count as lost when the source has died. spec: PF-DFY-08
+#[test]
+fn sessions_are_intact_only_on_evidence() {
+    for (source, expected) in [(CacheAnswers::Yes, None), (CacheAnswers::Gone, Some(Sessions::Lost))] {
+        let scene = Scene::new(Proceed);
+        scene.world.bring_to(Phase::WaitingForDragonflySync);
+        scene.change(TARGET, |server| server.offset = 3);
+        let promoter = scene.promoter();
+        take_in(&scene.world, scene.carry_out(&promoter));
+        scene.change(SOURCE, |server| server.answers = source);
+        let run = take_in(&scene.world, scene.carry_out(&promoter)).run().unwrap().clone();
+        assert_eq!(
+            (run.phase, run.dragonfly.unwrap().sessions),
+            (Phase::Promoting, expected)
+        );
+    }
+}
+
+/// Wherever the process exits while it promotes a replica that was marked as superseded, that replica ends as the only master.
+/// spec: PF-TOP-08
+#[test]
+fn a_promotion_survives_every_crash() {
+    for awaits in 0..400 {
+        let scene = Scene::new(Proceed);
+        scene.tend(2);
+        scene.world.state().edit(|group| {
+            for site in group
+                .status
+                .dragonfly
+                .as_mut()
+                .unwrap()
+                .sites
+                .iter_mut()
+                .filter(|site| site.name != SOURCE)
+            {
+                site.stale_reason = Some(StaleReason::Superseded);
+            }
+        });
+        scene.change(SOURCE, |server| server.answers = CacheAnswers::Gone);
+        let (DragonflyPromoter(ctx), mut reconciler) = (scene.promoter(), CacheReconciler::default());
+        let passes = Box::pin(async {
+            for _ in 0..3 {
+                reconciler.tend(&ctx, &scene.world.group()).await;
+            }
+        });
+        let is_over = scene.world.run(EndedAfter::after(awaits, passes)).unwrap().is_some();
+        scene.tend(6);
+        let master = scene.world.group().status.dragonfly.unwrap().active_site;
+        assert_eq!(master, Some(SiteName::new(TARGET)), "{awaits}");
+        assert_eq!(
+            scene.caches.state().servers[&SiteName::new(PEER)].follows,
+            master,
+            "{awaits}"
+        );
+        if is_over {
+            return;
+        }
+    }
+    panic!("a promotion with more awaits than expected");
 }
 
 /// A master that does not answer is replaced once its pod is deleted, and not before. report: B65

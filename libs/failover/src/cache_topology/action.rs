@@ -54,7 +54,7 @@ fn promote(source: Option<&SiteName>, target: &SiteName, cause: LeadCause, plan:
     });
 }
 
-/// Caches that replicate from one another, or from a server that is gone: none of them becomes a master by itself.
+/// Caches that replicate from one another, or from a server that is gone: none of them becomes a master without a promotion.
 fn headless(topology: &mut CacheTopology, view: &View<'_>, before: Option<&SiteName>, plan: &mut CachePlan) {
     "every cache answers and none of them is a master".clone_into(&mut plan.status.message);
     let Some(replicas) = holdings::headless(view) else {

@@ -27,8 +27,8 @@ use leader::Leader;
 pub use pairing::{Pairing, pairing};
 pub use plan::{CacheAction, CacheLook, CacheLooks, CachePlan, CacheTopology, LeadCause};
 pub use roles::is_attached;
-pub use staleness::{record_in_sync, record_master};
-pub use support::unsupported_version;
+pub use staleness::{record_candidate, record_master};
+
 pub(crate) use takeover::timeout_seconds;
 use view::View;
 

@@ -39,8 +39,8 @@ pub fn record_master(status: &mut DragonflyStatus, master: &SiteName, replicatio
     }
 }
 
-/// Records that `site` has all of the master's data. If it is found to be a master next, it has taken over, whatever it was before.
-pub fn record_in_sync(status: &mut DragonflyStatus, site: &SiteName) {
+/// Records that `site` is about to become the master. If a later poll finds it to be one, its data is current, whatever it was before.
+pub fn record_candidate(status: &mut DragonflyStatus, site: &SiteName) {
     if let Some(site) = status.sites.iter_mut().find(|one| one.name == site.as_str()) {
         (site.stale_reason, site.start_time) = (None, None);
     }

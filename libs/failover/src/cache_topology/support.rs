@@ -5,7 +5,7 @@ use bloodraven_types::cache::{CacheEngine, CachePhase, DragonflyStatus};
 use super::plan::CacheLooks;
 
 /// What is wrong with this version of the engine, if it is too old. A version that cannot be parsed, as of a custom build, is accepted.
-pub fn unsupported_version(engine: CacheEngine, version: &str) -> Option<String> {
+pub(super) fn unsupported_version(engine: CacheEngine, version: &str) -> Option<String> {
     let (minimum, consequence) = match engine {
         CacheEngine::Dragonfly => ((1, 37), "its replicas cannot replace a master that has failed"),
         CacheEngine::Redis => ((6, 2), "it has no FAILOVER command"),

@@ -35,7 +35,7 @@ pub(super) fn after_restart(topology: &mut CacheTopology, view: &View<'_>, leade
         plan.events.push((EventReason::DragonflySessionsLost, message));
         plan.lost_sessions = true;
     }
-    // Dragonfly does not reveal the flag. A replica that has reconnected to a restarted master by itself does not have it.
+    // Dragonfly does not report --break_replication_on_master_restart. Only a replica without it reconnects to a restarted master.
     for (replica, seen) in view.seen().filter(|(_, seen)| seen.engine == CacheEngine::Dragonfly) {
         let was_replica = view
             .recorded(replica)

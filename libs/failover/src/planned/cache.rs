@@ -181,7 +181,7 @@ fn synced_now(
     let message = format!("the cache of \"{}\" is to take over", run.target_site);
     let step = Step::status(group, next).event(EventReason::DragonflyPromotionStarted, message);
     Verdict::Write(with_caches(step, |caches| {
-        cache_topology::record_in_sync(caches, &run.target_site)
+        cache_topology::record_candidate(caches, &run.target_site)
     }))
 }
 

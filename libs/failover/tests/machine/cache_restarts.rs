@@ -2,13 +2,15 @@
 
 use bloodraven_failover::cache_topology::CacheLook::{self, Gone, Loading};
 use bloodraven_failover::cache_topology::{CacheAction, LeadCause, Pairing, pairing, to_compare};
+use bloodraven_failover::summary;
 use bloodraven_types::EventReason::{DragonflyReplicaUnprotected, DragonflySessionsLost, DragonflyStaleMasterDetected};
-use bloodraven_types::Reason;
 use bloodraven_types::cache::CacheObstacleKind::{AtTarget, Lasting, Temporary};
 use bloodraven_types::cache::CachePhase;
+use bloodraven_types::group::CACHE_READY_CONDITION;
+use bloodraven_types::{Reason, RunId};
 
 use crate::kit::caches::{Caches, followed, lead, master, reasons, replica, restarted, silent, with, with_keys};
-use crate::kit::{FRA, IAD, PDX, facts, site};
+use crate::kit::{FRA, IAD, PDX, facts, groups, site};
 
 /// The master has restarted, and its replicas have kept their data.
 fn after_restart(look: CacheLook) -> Caches {
@@ -188,4 +190,20 @@ fn obstacles_are_told_apart() {
     );
     assert!((0..30).all(|_| !matches!(moved.look().action, Some(CacheAction::Lead { .. }))));
     assert_eq!(kind(judge(&moved, PDX, IAD)), Some(Lasting));
+}
+
+/// `CacheReady` becomes false when the caches fail during a hold, although nothing is repaired then. spec: X-CCH-03
+#[test]
+fn the_condition_is_not_frozen_by_a_hold() {
+    let condition = |caches: &mut Caches| {
+        caches.look();
+        caches.group.status.conditions = summary::conditions(&caches.group, caches.now());
+        let condition = caches.group.condition(CACHE_READY_CONDITION).unwrap();
+        format!("{} {}", condition.status, condition.reason)
+    };
+    let mut caches = Caches::new();
+    assert_eq!(condition(&mut caches), "True Replicating");
+    caches.group.status.planned_failover_hold = Some(groups::hold(RunId::new(uuid::Uuid::from_u128(5))));
+    assert_eq!(condition(&mut caches), "True Replicating");
+    assert_eq!(condition(&mut caches.is(IAD, Gone)), "False NoMaster");
 }

@@ -4,9 +4,10 @@ use bloodraven_stack::lab::{CacheProgram, ProcessName};
 use bloodraven_stack::{Program, Stack, metric};
 use bloodraven_types::Group;
 use bloodraven_types::group::CACHE_READY_CONDITION;
+use serde_json::json;
 
 use super::{SOON, are_written, is_ready_at, stored_sessions, up};
-use crate::support::{TestResult, event, events, eventually, plugin};
+use crate::support::{TestResult, event, events, eventually, patch_spec, plugin};
 
 fn master_id(group: &Group) -> Option<String> {
     group.status.dragonfly.as_ref()?.master_replication_id.clone()
@@ -84,7 +85,10 @@ async fn dead_caches_are_shown(stack: &Stack) -> TestResult {
         said.contains("Cache: Degraded") && said.contains("no server listens there"),
         "{said}"
     );
-    measures(stack, "bloodraven_dragonfly_master_up", 0.0).await
+    measures(stack, "bloodraven_dragonfly_master_up", 0.0).await?;
+    // A cache that was removed must not keep its alert firing.
+    patch_spec(stack, &json!({ "dragonfly": { "enabled": false } })).await?;
+    measures(stack, "bloodraven_dragonfly_master_up", f64::NAN).await
 }
 
 /// Valkey's replicas copy a master that has restarted empty. The loss is reported and counted. spec: X-CCH-03; report: B66
@@ -92,16 +96,10 @@ async fn dead_caches_are_shown(stack: &Stack) -> TestResult {
 async fn a_loss_that_cannot_be_prevented_is_reported() -> TestResult {
     let stack = up("cache-loss", CacheProgram::Valkey, "Fail").await?;
     stored_sessions(&stack).await?;
-    // The promoter has counted the keys once it has noticed this.
+    // The repair of this misdirected replica proves that the promoter has polled, and so counted the keys, since they were written.
+    let pdx = super::address(&stack, "pdx")?;
     stack
-        .ask_cache::<()>(
-            "ord",
-            &[
-                "REPLICAOF",
-                "127.0.0.1",
-                &super::address(&stack, "pdx")?.port().to_string(),
-            ],
-        )
+        .ask_cache::<()>("ord", &["REPLICAOF", &pdx.ip().to_string(), &pdx.port().to_string()])
         .await?;
     event(&stack, "DragonflyOldSiteReconfigured", "\"ord\" was made a replica").await?;
     is_ready_at(&stack, "iad").await?;
@@ -124,7 +122,7 @@ async fn measures(stack: &Stack, name: &str, value: f64) -> TestResult {
     let series = format!("{name}{{namespace=\"{}\",group=\"{}\"}}", key.namespace, key.name);
     let has_value = async || {
         let metrics = stack.admin(Program::DragonflyPromoter, "/metrics").await?;
-        Ok((metric(&metrics, &series) == Some(value)).then_some(()))
+        Ok((metric(&metrics, &series).map(|found| found.to_string()) == Some(value.to_string())).then_some(()))
     };
     eventually(name, SOON, has_value).await
 }

@@ -83,6 +83,10 @@ async fn a_dragonfly_takes_over_and_its_old_site_is_attached_again() -> TestResu
         takeover.and_then(|takeover| takeover.method),
         Some(TakeoverMethod::ReplTakeover)
     );
+    // Only the stand-in logs its commands.
+    if CacheProgram::any_dragonfly() == CacheProgram::StandIn {
+        assert_eq!(takeovers_asked(&stack, "pdx")?, 1);
+    }
     let old = ProcessName::valkey("iad");
     let ended = async || Ok((stack.lab().process_state(&old)? == ProcessState::Stopped).then_some(()));
     eventually("the end of the former master", SOON, ended).await?;
@@ -101,7 +105,12 @@ async fn a_dragonfly_takes_over_and_its_old_site_is_attached_again() -> TestResu
 /// spec: PF-DFY-04, PF-DFY-07, PF-DFY-08. report: B64, B65
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unconfirmed_takeover_is_recorded_as_failed() -> TestResult {
-    for (manner, leads) in [("never", "iad"), ("late:20000", "pdx"), ("unheard", "pdx")] {
+    // While the late reply is pending, the source has exited and the target does not respond, so no master can show the sessions.
+    for (manner, leads, sessions) in [
+        ("never", "iad", None),
+        ("late:20000", "pdx", Some(Sessions::Lost)),
+        ("unheard", "pdx", None),
+    ] {
         let stack = up(&format!("cache-{}", &manner[..4]), CacheProgram::StandIn, "Proceed").await?;
         let ledger = stack.start_ledger().await?;
         stack
@@ -120,10 +129,22 @@ async fn an_unconfirmed_takeover_is_recorded_as_failed() -> TestResult {
             .between(Phase::PromotingDragonfly, Phase::Promoting)
             .ok_or("no takeover phase")?;
         println!("{manner}: the takeover held the run up for {held:?}");
-        assert_ne!(cache.sessions, Some(Sessions::Preserved), "{manner}");
+        // The takeover's second, half a second for its reply, and the polls around it.
+        assert!(held < Duration::from_secs(2 + 5), "{manner}: {held:?}");
+        assert_eq!(cache.sessions, sessions, "{manner}");
         if manner != "late:20000" {
             service_leads_to(&stack, leads).await?;
         }
+        // The reconciler must not repeat the takeover either, once it has seen the outcome.
+        let outcome = if leads == "pdx" {
+            CacheSiteRole::Master
+        } else {
+            CacheSiteRole::Unreachable
+        };
+        let is_settled = |group: &Group| role(group, "pdx") == Some(outcome);
+        stack
+            .wait_until("the outcome in the cache's status", SOON, is_settled)
+            .await?;
         assert_eq!(takeovers_asked(&stack, "pdx")?, 1, "{manner}");
         let report = stack.judge(ledger).await?;
         assert!(report.is_clean(), "{manner}: {:?}", report.reasons);
@@ -167,6 +188,8 @@ async fn a_restarted_promoter_does_not_ask_again() -> TestResult {
     assert_eq!(end(run), Some((Outcome::Succeeded, None)), "{run:#?}");
     let cache = run.dragonfly.as_ref().ok_or("no cache in the run")?;
     assert_eq!(cache.reason, Some(Reason::DragonflyPromotionFailed));
+    // Absent or `Lost`, depending on whether the takeover is over when the new process polls.
+    assert_ne!(cache.sessions, Some(Sessions::Preserved));
     service_leads_to(&stack, "pdx").await?;
     assert_eq!(takeovers_asked(&stack, "pdx")?, 1);
     stack.down().await?;

@@ -1,0 +1,60 @@
+//! Reporting that a run's cache did not move, and whether its sessions still exist (PF-DFY-08).
+
+use std::future::ready;
+use std::time::Duration;
+
+use bloodraven_ports::{Cache, CacheAddress, CachePublication, Clock, Database, GroupStore};
+use bloodraven_types::fact::CacheFailed;
+use bloodraven_types::{Group, Reason, SiteName};
+use futures::stream::{FuturesUnordered, StreamExt as _};
+
+use super::CacheContext;
+use crate::common::time::timeout;
+
+/// How long the caches may take to show that the sessions still exist. MySQL is fenced meanwhile.
+const SESSION_CHECK_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// The failure of the cache's part of a run. The data counts as intact only if a master that has it responds now.
+pub(super) async fn cache_failure<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+    ctx: &CacheContext<K, L, D, S, C>,
+    group: &Group,
+    reason: Reason,
+    detail: String,
+) -> CacheFailed {
+    let sites = group
+        .run()
+        .into_iter()
+        .flat_map(|run| run.source_site.iter().chain([&run.target_site]));
+    let checks: FuturesUnordered<_> = sites.map(|site| has_sessions(ctx, group, site)).collect();
+    let is_intact = checks.any(ready);
+    CacheFailed {
+        reason,
+        detail,
+        deferred: false,
+        data_intact: timeout(&ctx.ctx.clock, SESSION_CHECK_TIMEOUT, is_intact).await == Some(true),
+    }
+}
+
+/// Whether the site's cache is the master that the run began with, or has become the master by the run's takeover.
+async fn has_sessions<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+    ctx: &CacheContext<K, L, D, S, C>,
+    group: &Group,
+    site: &SiteName,
+) -> bool {
+    let Some((run, address)) = group.run().zip(CacheAddress::of(group, site)) else {
+        return false;
+    };
+    let Ok(seen) = ctx.cache.observe(&address).await else {
+        return false;
+    };
+    let recorded = || group.status.dragonfly.as_ref()?.master_replication_id.clone();
+    let original = ctx.memory.history(run.run_id).or_else(recorded);
+    // A takeover changes the replication ID, and so does an aborted one on Valkey. Only the uptime distinguishes these from a restart.
+    let takeover = run.dragonfly.as_ref().and_then(|cache| cache.takeover.as_ref());
+    let since_takeover = takeover.map(|takeover| ctx.ctx.clock.now().since(takeover.intent_time));
+    let is_same_process = seen
+        .uptime
+        .zip(since_takeover)
+        .is_some_and(|(uptime, since)| uptime > since);
+    seen.is_master() && (is_same_process || (original.is_some() && seen.replication_id == original))
+}
