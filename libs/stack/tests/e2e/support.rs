@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
+use bloodraven_failover::deadlines;
 use bloodraven_stack::lab::{MysqlAccount, ProcessName, ProcessState};
 use bloodraven_stack::ledger_report::Report;
 use bloodraven_stack::{Asked, Held, LogLine, Program, RunningLedger, Stack, Stop};
@@ -192,13 +193,43 @@ pub(crate) async fn executed(stack: &Stack, site: &str) -> TestResult<String> {
     Ok(set.unwrap_or_default())
 }
 
+/// Waits for a step of a run, and again whenever that wait times out while the request is in admission. On a busy machine admission
+/// rightly waits for the API server or the target, up to its own deadline.
+pub(crate) async fn after_admission(
+    stack: &Stack,
+    asked: &Asked,
+    mut wait: impl AsyncFnMut() -> TestResult,
+) -> TestResult {
+    let deadline = Instant::now() + deadlines::ADMISSION;
+    let mut was_admitted = false;
+    loop {
+        let Err(error) = wait().await else { return Ok(()) };
+        let phase = asked.run(&stack.record().await?).map(|run| run.phase);
+        if was_admitted || Instant::now() > deadline || matches!(phase, None | Some(Phase::Failed | Phase::Succeeded)) {
+            return Err(format!("{error}; {}", describe_run(stack).await).into());
+        }
+        // Admission may have ended a moment ago, so the step gets one whole wait of its own.
+        was_admitted = phase != Some(Phase::Admitting);
+    }
+}
+
+/// The state of the latest run in one line, for the message of a failed test.
+async fn describe_run(stack: &Stack) -> String {
+    let group = stack.record().await;
+    match group.as_ref().map(Group::run) {
+        Ok(Some(run)) => format!("the run is in {}: {:?}, {:?}", run.phase, run.admission, run.result),
+        Ok(None) => "there is no run".to_owned(),
+        Err(error) => format!("the group cannot be read: {error}"),
+    }
+}
+
 /// Asks for a failover and stops the run right before its fence, for as long as the second value lives. The stack needs
 /// [`StackOptions::with_gates`](bloodraven_stack::StackOptions::with_gates).
 pub(crate) async fn ask_before_fence(stack: &Stack, value: &str) -> TestResult<(Asked, Held)> {
     let source = stack.active_site().await?;
     let mut fence = stack.gate(&source)?.stop_next(FENCE, Stop::Before);
     let asked = stack.annotate(value).await?;
-    fence.reached().await?;
+    after_admission(stack, &asked, async || Ok(fence.reached().await?)).await?;
     Ok((asked, fence))
 }
 

@@ -103,6 +103,8 @@ async fn play(cells: Vec<Cell>) -> Result<(), Failure> {
     let options = StackOptions::for_test("kill")
         .with_gates()
         .with_spec("pollInterval", json!("500ms"))
+        // The six seconds of the default settings. With three short polls, a stall of this machine would make the target unreachable.
+        .with_spec("failureThreshold", json!(12))
         .with_spec("plannedFailover", json!({ "drainTimeout": "20s" }));
     let stack = Stack::up(options).await?;
     let mut ledger_options = stack.ledger_options();

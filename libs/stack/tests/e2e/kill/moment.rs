@@ -12,6 +12,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
 use crate::kill::scene::{Failure, Scene, failure};
+use crate::support::after_admission;
 
 /// How long a record may take to be announced.
 const RECORD_BUDGET: Duration = Duration::from_secs(20);
@@ -122,8 +123,7 @@ impl KillPoint {
             hold.session = Some(scene.stack.lab().mysql(&scene.source).await?);
         }
         let mut statement = self.stop_statement(scene)?;
-        let asked = self.ask(scene).await?;
-        statement.reached().await?;
+        let asked = self.ask_until(scene, &mut statement).await?;
         hold.statement = Some(statement);
         Ok((asked, hold))
     }
@@ -131,8 +131,7 @@ impl KillPoint {
     /// A target that is behind is not admitted, so it falls behind between the claim's probes and the fence.
     async fn reach_behind(self, scene: &Scene<'_>) -> Result<(Asked, Hold), Failure> {
         let mut fence = scene.gate(&scene.source)?.stop_next(FENCE, Stop::Before);
-        let asked = self.ask(scene).await?;
-        fence.reached().await?;
+        let asked = self.ask_until(scene, &mut fence).await?;
         let session = stop_applier(scene).await?;
         let mut statement = if self == Self::WaitingForLag {
             drop(fence);
@@ -183,8 +182,7 @@ impl KillPoint {
     /// longer waits for its sign of life.
     async fn reach_recorded(self, scene: &Scene<'_>) -> Result<(Asked, Hold), Failure> {
         let mut opening = scene.gate(&scene.target)?.stop_next(OPEN, Stop::Before);
-        let asked = self.ask(scene).await?;
-        opening.reached().await?;
+        let asked = self.ask_until(scene, &mut opening).await?;
         scene.stack.pause(Program::Publisher)?;
         drop(opening);
         let recorded = |group: &Group| group.annotation(LAST_FAILOVER_TARGET) == Some(&scene.target);
@@ -203,7 +201,7 @@ impl KillPoint {
         let mut messages = client.subscribe(SubjectFilter::RECORDS.subject()).await?;
         client.flush().await?;
         let asked = self.ask(scene).await?;
-        let caught = async {
+        let mut catch_record = async || {
             while let Some(stored) = messages.next().await {
                 if let Payload::Record(record) = decode(Some(&stored.subject), &stored.payload)?.payload
                     && Some(record.planned_failover.phase) == self.phase()
@@ -213,7 +211,8 @@ impl KillPoint {
             }
             Err(failure("the subscription ended"))
         };
-        tokio::time::timeout(RECORD_BUDGET, caught).await??;
+        let wait = async || tokio::time::timeout(RECORD_BUDGET, catch_record()).await?;
+        after_admission(scene.stack, &asked, wait).await?;
         Ok((asked, Hold::default()))
     }
 
@@ -221,8 +220,7 @@ impl KillPoint {
     async fn reach_restoring(self, scene: &Scene<'_>) -> Result<(Asked, Hold), Failure> {
         let gate = scene.gate(&scene.target)?;
         let mut detached = gate.stop_next("RESET REPLICA ALL", Stop::After);
-        let asked = self.ask(scene).await?;
-        detached.reached().await?;
+        let asked = self.ask_until(scene, &mut detached).await?;
         // `read_only` stays, so no application can write.
         let mut root = scene.stack.lab().mysql(&scene.source).await?;
         root.query_drop("SET GLOBAL super_read_only = OFF").await?;
@@ -238,6 +236,13 @@ impl KillPoint {
             ..Hold::default()
         };
         Ok((asked, hold))
+    }
+
+    /// Requests a failover and waits until it has sent the statement.
+    async fn ask_until(self, scene: &Scene<'_>, statement: &mut Held) -> Result<Asked, Failure> {
+        let asked = self.ask(scene).await?;
+        after_admission(scene.stack, &asked, async || Ok(statement.reached().await?)).await?;
+        Ok(asked)
     }
 
     /// Asks with kubectl, as an administrator does.
