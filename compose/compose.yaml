@@ -83,7 +83,6 @@ x-dragonfly: &dragonfly
   image: ${DRAGONFLY_IMAGE:-docker.dragonflydb.io/dragonflydb/dragonfly:v1.40.1}
   restart: unless-stopped
   profiles: [dragonfly]
-  ulimits: { memlock: -1 }
   depends_on: { setup: { condition: service_completed_successfully } }
 
 # What these three images have cannot ask their servers. The volume `probe` has a program that can, and all that it needs: `setup` puts it there.
@@ -253,12 +252,12 @@ services:
     volumes: ["sidecar-pdx:/run/bloodraven", "socket-pdx:/run/mysqld"]
   valkey-pdx:
     <<: *valkey
-    command: [valkey-server, /run/caches/valkey.conf, --replicaof, iad, "6379"]
+    command: [valkey-server, /run/caches/valkey.conf]
     network_mode: service:pdx
     volumes: ["caches:/run/caches:ro"]
   dragonfly-pdx:
     <<: *dragonfly
-    command: [dragonfly, --logtostderr, --flagfile=/run/caches/dragonfly.flags, --proactor_threads=1, --maxmemory=256mb, --version_check=false, --replicaof=iad:6379]
+    command: [dragonfly, --logtostderr, --flagfile=/run/caches/dragonfly.flags, --proactor_threads=1, --maxmemory=256mb, --version_check=false]
     network_mode: service:pdx
     volumes: ["caches:/run/caches:ro"]
 
@@ -287,12 +286,12 @@ services:
     volumes: ["sidecar-ord:/run/bloodraven", "socket-ord:/run/mysqld"]
   valkey-ord:
     <<: *valkey
-    command: [valkey-server, /run/caches/valkey.conf, --replicaof, iad, "6379"]
+    command: [valkey-server, /run/caches/valkey.conf]
     network_mode: service:ord
     volumes: ["caches:/run/caches:ro"]
   dragonfly-ord:
     <<: *dragonfly
-    command: [dragonfly, --logtostderr, --flagfile=/run/caches/dragonfly.flags, --proactor_threads=1, --maxmemory=256mb, --version_check=false, --replicaof=iad:6379]
+    command: [dragonfly, --logtostderr, --flagfile=/run/caches/dragonfly.flags, --proactor_threads=1, --maxmemory=256mb, --version_check=false]
     network_mode: service:ord
     volumes: ["caches:/run/caches:ro"]
 

@@ -29,7 +29,7 @@ metadata:
   name: dragonfly-orders-iad-0
   namespace: default
   labels: { app.kubernetes.io/name: dragonfly, app.kubernetes.io/instance: orders, app.kubernetes.io/managed-by: bloodraven, shipstream.io/failover-group: orders, shipstream.io/site: iad }
-spec: { automountServiceAccountToken: false, containers: [{ name: dragonfly, image: dragonfly }] }
+spec: { automountServiceAccountToken: false, containers: [{ name: dragonfly, image: dragonfly, args: [--break_replication_on_master_restart=true] }] }
 ---
 apiVersion: v1
 kind: Pod
@@ -37,7 +37,7 @@ metadata:
   name: dragonfly-orders-pdx-0
   namespace: default
   labels: { app.kubernetes.io/name: dragonfly, app.kubernetes.io/instance: orders, app.kubernetes.io/managed-by: bloodraven, shipstream.io/failover-group: orders, shipstream.io/site: pdx }
-spec: { automountServiceAccountToken: false, containers: [{ name: dragonfly, image: dragonfly }] }
+spec: { automountServiceAccountToken: false, containers: [{ name: dragonfly, image: dragonfly, args: [--break_replication_on_master_restart=true] }] }
 ---
 apiVersion: v1
 kind: Pod
@@ -45,4 +45,4 @@ metadata:
   name: dragonfly-orders-ord-0
   namespace: default
   labels: { app.kubernetes.io/name: dragonfly, app.kubernetes.io/instance: orders, app.kubernetes.io/managed-by: bloodraven, shipstream.io/failover-group: orders, shipstream.io/site: ord }
-spec: { automountServiceAccountToken: false, containers: [{ name: dragonfly, image: dragonfly }] }
+spec: { automountServiceAccountToken: false, containers: [{ name: dragonfly, image: dragonfly, args: [--break_replication_on_master_restart=true] }] }

@@ -16,7 +16,7 @@ sites:
 # The site that takes writes first. Default: the first PrimaryCandidate. It counts until the first failover.
 firstPrimary: ""
 
-# Further fields of the MysqlFailoverGroup's spec, such as `durability: SemiSync`. See k8s/README.md.
+# Further fields of the MysqlFailoverGroup's spec, such as `durability: SemiSync`. See k8s/docs/spec.md.
 spec: {}
 
 # The release of the chart bloodraven that looks after this namespace: its Secrets have the controllers' accounts and the authorities.
@@ -77,7 +77,7 @@ sidecar:
     tag: ""
     digest: ""
     pullPolicy: IfNotPresent
-  # Any key of its configuration but passwords; see bins/sidecar/README.md.
+  # Any key of its configuration but passwords; see k8s/docs/configuration.md.
   settings: {}
   resources:
     requests:
@@ -115,6 +115,8 @@ cache:
     threads: 1
     # In MiB: at least 256 for each thread, and well below resources.limits.memory.
     maxMemory: 384
+    # The time to write the snapshot at shutdown. Raise it with maxMemory: if all caches stop at once, an incomplete snapshot loses sessions.
+    terminationGracePeriodSeconds: 60
     # More flags, such as --snapshot_cron=*/5 * * * *.
     extraArgs: []
   resources:

@@ -4,7 +4,7 @@
 use std::future::Future;
 use std::time::Duration;
 
-use async_nats::Client;
+use async_nats::{Client, Request};
 use bloodraven_messages::latest::{cache_inquiry, rights_inquiry, site_inquiry};
 use bloodraven_types::cache::{CacheInquiry, CacheObstacle};
 use bloodraven_types::{GroupKey, SiteName, SiteState};
@@ -50,7 +50,9 @@ pub(crate) async fn ask_cache(client: &Client, inquiry: &CacheInquiry) -> Option
 }
 
 async fn ask(client: &Client, subject: String, question: Vec<u8>, limit: Duration) -> Option<Vec<u8>> {
-    let asked = client.request(subject.clone(), question.into());
+    // The client's own request timeout is shorter than some of these.
+    let request = Request::new().payload(question.into()).timeout(None);
+    let asked = client.send_request(subject.clone(), request);
     match tokio::time::timeout(limit, asked).await {
         Ok(Ok(message)) => Some(message.payload.to_vec()),
         Ok(Err(error)) => {

@@ -2,7 +2,7 @@
 
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheTaken, CacheTakeover, TakeoverError};
 use bloodraven_types::cache::{CacheEngine, CacheReport};
-use redis::cmd;
+use redis::{Pipeline, cmd};
 
 use crate::connections::{Connection, Connections};
 use crate::options::{CacheOptions, CachePasswords};
@@ -32,6 +32,27 @@ impl RedisCache {
     }
 }
 
+/// Sends `REPLICAOF`, and restarts a connection attempt that hangs.
+///
+/// Valkey and Redis ignore a `REPLICAOF` that names their current master, and wait a minute for a TCP connection. That happens when a
+/// Service still routed the first packet to the master's deleted pod. Naming another port for an instant cancels the attempt, and keeps
+/// the data and the offset.
+async fn replicate_from(connection: &mut Connection, master: &CacheAddress) -> Result<(), CacheError> {
+    let replicaof = |port: u16| cmd("REPLICAOF").arg(&master.host).arg(port).to_owned();
+    let reply = connection.ask(&replicaof(master.port), "REPLICAOF").await?;
+    if !observe::text(&reply).is_some_and(|reply| reply.contains("Already connected")) {
+        return Ok(());
+    }
+    let role = connection.ask(&cmd("ROLE"), "ROLE").await?;
+    let state = role.as_sequence().and_then(|fields| observe::text(fields.get(3)?));
+    if state.as_deref() == Some("connecting") {
+        let mut commands = Pipeline::new();
+        commands.add_command(replicaof(0)).add_command(replicaof(master.port));
+        connection.ask_all(&commands, "REPLICAOF").await?;
+    }
+    Ok(())
+}
+
 impl Cache for RedisCache {
     async fn observe(&self, at: &CacheAddress) -> Result<CacheReport, CacheError> {
         let (connection, seen) = observe::connect(&self.connections, at).await?;
@@ -48,7 +69,7 @@ impl Cache for RedisCache {
         let seen = self.observe(master).await?;
         // Dragonfly's takeover runs over the replica's own connection, however the master lists that.
         Ok(seen.engine == CacheEngine::Dragonfly
-            || takeover::listed(replica, &seen)
+            || takeover::listed(&self.connections, replica, &seen)
                 .await
                 .is_some_and(|listed| listed.online))
     }
@@ -61,10 +82,8 @@ impl Cache for RedisCache {
         self.connections.allowed(master)?;
         let mut connection = self.connections.take(replica).await?;
         self.connections.set_replication_login(&mut connection).await?;
-        let mut command = cmd("REPLICAOF");
-        command.arg(&master.host).arg(master.port);
-        let answer = connection.ask(&command, "REPLICAOF").await;
-        self.finish(connection, answer).map(drop)
+        let answer = replicate_from(&mut connection, master).await;
+        self.finish(connection, answer)
     }
 
     async fn reconnect(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<(), CacheError> {
@@ -75,7 +94,7 @@ impl Cache for RedisCache {
         }
         // Valkey and Redis ignore a REPLICAOF that names their current master. Neither end of a silent connection would learn that the
         // other has closed it, so both do.
-        if let Some(listed) = takeover::listed(replica, &seen).await {
+        if let Some(listed) = takeover::listed(&self.connections, replica, &seen).await {
             clients::kill_replica(&mut connection, &listed.host).await?;
         }
         self.connections.put(connection);

@@ -1,5 +1,7 @@
 //! Disconnecting clients. Valkey and Redis do it by type; Dragonfly only one by one.
 
+use std::net::SocketAddr;
+
 use bloodraven_ports::CacheError;
 use redis::{Pipeline, cmd};
 
@@ -32,6 +34,14 @@ impl<'a> Client<'a> {
     pub(crate) fn is_stalled(self) -> bool {
         self.field("send-wait-time").is_some_and(|seconds| seconds != "0")
     }
+}
+
+/// The server's end of this connection, on Valkey or Redis.
+pub(crate) async fn local_address(connection: &mut Connection) -> Result<Option<SocketAddr>, CacheError> {
+    let mut command = cmd("CLIENT");
+    command.arg("INFO");
+    let line = text(&connection.ask(&command, "CLIENT INFO").await?).unwrap_or_default();
+    Ok(Client(&line).field("laddr").and_then(|address| address.parse().ok()))
 }
 
 /// Disconnects the clients of a type on Valkey or Redis, except this one. Returns how many.

@@ -1,13 +1,14 @@
 //! The two ways in which a cache takes over. Each asks once, and a success is what this process was told and has seen.
 
 use std::convert::Infallible;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bloodraven_ports::{CacheAddress, CacheError, CacheTaken, CacheTakeover, TakeoverError};
 use bloodraven_types::cache::{AttachedCache, CacheEngine, CacheObservation, CacheRole};
 use redis::cmd;
 
+use crate::clients;
 use crate::connections::{Connection, Connections};
 use crate::observe::{connect, info, observe, section, text};
 
@@ -38,12 +39,13 @@ pub(crate) async fn take_over(
             dragonfly(&mut target, takeover, &replica).await
         }
         CacheEngine::Valkey | CacheEngine::Redis => {
+            let known = known_as(connections, &takeover.target, &master).await?;
             let handover = Handover {
                 connections,
                 takeover,
                 source,
                 target,
-                known: known_as(&takeover.target, &master).await?,
+                known,
             };
             handover.carry_out(master.engine).await
         }
@@ -174,7 +176,7 @@ impl Handover<'_> {
         let settled = old.get("master_failover_state") == Some("no-failover");
         let is_target = |one: &AttachedCache| one.host == self.known.host && one.port == self.known.port;
         match old.role() {
-            Some(CacheRole::Replica(link)) if settled && link.port == self.takeover.target.port => {
+            Some(CacheRole::Replica(link)) if settled && link.port == self.known.port => {
                 let after = observe(&mut self.target).await?;
                 Ok(after.is_master().then(|| Standing::Done(Box::new(after.observation))))
             }
@@ -221,32 +223,56 @@ async fn ask_for_acknowledgements(connections: &Connections, replica: &CacheAddr
 }
 
 /// The primary takes a target only by the very text under which it lists it.
-async fn known_as(target: &CacheAddress, master: &CacheObservation) -> Result<AttachedCache, TakeoverError> {
-    match listed(target, master).await {
+async fn known_as(
+    connections: &Connections,
+    target: &CacheAddress,
+    master: &CacheObservation,
+) -> Result<AttachedCache, TakeoverError> {
+    match listed(connections, target, master).await {
         Some(replica) if replica.online => Ok(replica),
         Some(_) => Err(refused(format!("\"{}\" is not online for its master", target.site))),
-        None => Err(refused(format!("the master lists no replica at {target}"))),
+        None => Err(refused(format!(
+            "the master lists no replica at {target}; if NAT changes that replica's source address, set its replica-announce-ip"
+        ))),
     }
 }
 
 /// The master's entry for a replica. Of two entries `FAILOVER` uses the first, even if that is a connection that the replica has left.
-pub(crate) async fn listed(target: &CacheAddress, master: &CacheObservation) -> Option<AttachedCache> {
+pub(crate) async fn listed(
+    connections: &Connections,
+    target: &CacheAddress,
+    master: &CacheObservation,
+) -> Option<AttachedCache> {
     let CacheRole::Master { replicas } = &master.role else {
         return None;
     };
-    let mut addresses: Vec<IpAddr> = Vec::new();
+    let mut addresses: Vec<SocketAddr> = Vec::new();
     if let Ok(found) = tokio::net::lookup_host((target.host.as_str(), target.port)).await {
-        addresses.extend(found.map(|address| address.ip()));
+        addresses.extend(found);
     }
-    let names = |replica: &AttachedCache| {
-        replica.host == target.host || replica.host.parse().is_ok_and(|ip: IpAddr| addresses.contains(&ip))
+    let find = |addresses: &[SocketAddr]| {
+        replicas.iter().find(|replica| {
+            let is_at = |ip| addresses.contains(&SocketAddr::new(ip, replica.port));
+            (replica.host == target.host && replica.port == target.port) || replica.host.parse().is_ok_and(is_at)
+        })
     };
-    let on_port: Vec<&AttachedCache> = replicas.iter().filter(|one| one.port == target.port).collect();
-    let found = on_port.iter().find(|one| names(one)).or(match on_port.as_slice() {
-        [only] => Some(only),
-        _ => None,
-    });
-    found.copied().cloned()
+    if let Some(replica) = find(&addresses) {
+        return Some(replica.clone());
+    }
+    // Behind a Service, the spec has the cluster IP and the master lists the pod's.
+    if let Some(replica) = find(own_address(connections, target).await.as_slice()) {
+        return Some(replica.clone());
+    }
+    let mut on_port = replicas.iter().filter(|replica| replica.port == target.port);
+    on_port.next().filter(|_| on_port.next().is_none()).cloned()
+}
+
+/// The address at which a server has accepted this process's connection.
+async fn own_address(connections: &Connections, server: &CacheAddress) -> Option<SocketAddr> {
+    let mut connection = connections.take(server).await.ok()?;
+    let address = clients::local_address(&mut connection).await.ok()?;
+    connections.put(connection);
+    address
 }
 
 fn refused(reason: String) -> TakeoverError {

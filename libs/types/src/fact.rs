@@ -270,7 +270,7 @@ pub struct CacheFailed {
     pub deferred: bool,
     /// Whether a master with all sessions was seen, so that none is lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub data_intact: bool,
+    pub no_loss_found: bool,
 }
 
 /// The target is proven writable.

@@ -62,7 +62,7 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   replicas: 1
-  # An upgrade must not restart all caches at once: see k8s/README.md for the order.
+  # An upgrade must not restart all caches at once: see k8s/docs/install.md for the order.
   {{- if not (include "mysql-group.rollsCache" (dict "root" $ "site" .name)) }}
   updateStrategy:
     type: OnDelete
@@ -80,6 +80,9 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
+      {{- with $dragonfly }}
+      terminationGracePeriodSeconds: {{ int .terminationGracePeriodSeconds }}
+      {{- end }}
       {{- with $.Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}

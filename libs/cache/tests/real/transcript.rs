@@ -184,6 +184,7 @@ impl Session {
         })
     }
 
+    #[expect(clippy::wildcard_enum_match_arm, reason = "other replies need no masking")]
     fn render(&mut self, command: &str, reply: &Value) -> Vec<String> {
         let text = || redis::from_redis_value_ref::<String>(reply).unwrap_or_default();
         let lines = match reply {
@@ -263,6 +264,7 @@ fn select(pairs: &str, separator: char, names: &[&str]) -> String {
 }
 
 /// A reply on one line, with the type prefixes of the protocol.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other types are those of RESP3")]
 fn inline(reply: &Value) -> String {
     match reply {
         Value::Okay => "+OK".to_owned(),

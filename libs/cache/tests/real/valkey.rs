@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use bloodraven_lab::CacheProgram::Valkey;
 use bloodraven_ports::{Cache, CacheError, CacheTakeover, TakeoverError};
-use bloodraven_types::cache::CacheEngine;
+use bloodraven_types::cache::{CacheEngine, CacheObservation, CacheRole};
 use bloodraven_types::record::TakeoverMethod;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::fixture::{Caches, TestResult, ask};
 
@@ -238,4 +239,69 @@ async fn a_server_is_attached_and_set_free() -> TestResult {
         .follow(&caches.address("ord"), &caches.address("iad"))
         .await?;
     caches.follows("ord", "iad").await
+}
+
+/// A target that is addressed through a Service takes over, although its master lists it by its own address and has another replica on
+/// the same port. spec: X-VK-01
+#[tokio::test]
+async fn a_replica_behind_a_service_takes_over() -> TestResult {
+    let caches = Caches::up("vk-service", Valkey).await?;
+    let pod = caches.address("pdx");
+    let port = pod.port.to_string();
+    let announce = [
+        "CONFIG",
+        "SET",
+        "replica-announce-ip",
+        "127.0.0.9",
+        "replica-announce-port",
+        &port,
+    ];
+    caches.ask::<()>("ord", &announce).await?;
+    caches.ask::<u64>("ord", &["CLIENT", "KILL", "TYPE", "MASTER"]).await?;
+    let is_announced = |seen: &CacheObservation| matches!(&seen.role, CacheRole::Master { replicas } if replicas.iter().any(|replica| replica.host == "127.0.0.9"));
+    caches.sees("iad", "the announced address", is_announced).await?;
+
+    let service = TcpListener::bind(("127.0.0.8", pod.port)).await?;
+    let mut takeover = caches.takeover(5);
+    "127.0.0.8".clone_into(&mut takeover.target.host);
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = service.accept().await {
+            let mut server = TcpStream::connect((pod.host.as_str(), pod.port)).await.unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+        }
+    });
+    assert!(caches.cache.is_online(&takeover.target, &takeover.source).await?);
+    caches.cache.take_over(&takeover).await?;
+    caches.follows("iad", "pdx").await
+}
+
+/// Attaching a replica whose connection attempt hangs starts a new attempt, which `REPLICAOF` alone does not.
+#[tokio::test]
+async fn a_hanging_connection_attempt_is_restarted() -> TestResult {
+    let caches = Caches::up("vk-syn", Valkey).await?;
+    caches.write_keys("iad", 5).await?;
+    caches.sees("pdx", "all keys", |seen| seen.keys == Some(5)).await?;
+    // With its accept queue full, a listener ignores further connection attempts.
+    let socket = TcpSocket::new_v4()?;
+    socket.bind(([127, 0, 0, 1], 0).into())?;
+    let listener = socket.listen(0)?;
+    let _queued = TcpStream::connect(listener.local_addr()?).await?;
+    let mut master = caches.address("iad");
+    master.port = listener.local_addr()?.port();
+
+    let log = &caches
+        .lab
+        .valkey_nodes()
+        .iter()
+        .find(|node| node.site == "pdx")
+        .ok_or("no cache")?
+        .log;
+    for attempts in 1..=2 {
+        caches.cache.follow(&caches.address("pdx"), &master).await?;
+        let logged = std::fs::read_to_string(log)?;
+        let is_attempt = |line: &&str| line.contains("Connecting to") && line.ends_with(&format!(":{}", master.port));
+        assert_eq!(logged.lines().filter(is_attempt).count(), attempts, "{logged}");
+    }
+    assert_eq!(caches.cache.observe(&caches.address("pdx")).await?.keys, Some(5));
+    Ok(())
 }

@@ -3,7 +3,7 @@
 use std::future::ready;
 use std::time::Duration;
 
-use bloodraven_ports::{Cache, CacheAddress, CachePublication, Clock, Database, GroupStore};
+use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, Database, GroupStore};
 use bloodraven_types::fact::CacheFailed;
 use bloodraven_types::{Group, Reason, SiteName};
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -14,7 +14,8 @@ use crate::common::time::timeout;
 /// How long the caches may take to show that the sessions still exist. MySQL is fenced meanwhile.
 const SESSION_CHECK_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// The failure of the cache's part of a run. The data counts as intact only if a master that has it responds now.
+/// The failure of the cache's part of a run. Sessions count as lost only if both caches are found not to have them: a cache that is
+/// busy or unreachable may still do, and the reconciler reports a loss that turns out later.
 pub(super) async fn cache_failure<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     group: &Group,
@@ -25,18 +26,18 @@ pub(super) async fn cache_failure<K: Cache, L: CachePublication, D: Database, S:
         .run()
         .into_iter()
         .flat_map(|run| run.source_site.iter().chain([&run.target_site]));
-    let checks: FuturesUnordered<_> = sites.map(|site| has_sessions(ctx, group, site)).collect();
-    let is_intact = checks.any(ready);
+    let checks: FuturesUnordered<_> = sites.map(|site| may_have_sessions(ctx, group, site)).collect();
+    let may_survive = checks.any(ready);
     CacheFailed {
         reason,
         detail,
         deferred: false,
-        data_intact: timeout(&ctx.ctx.clock, SESSION_CHECK_TIMEOUT, is_intact).await == Some(true),
+        no_loss_found: timeout(&ctx.ctx.clock, SESSION_CHECK_TIMEOUT, may_survive).await != Some(false),
     }
 }
 
-/// Whether the site's cache is the master that the run began with, or has become the master by the run's takeover.
-async fn has_sessions<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+/// Whether the site's cache may be the master that the run began with, or may have become the master by the run's takeover.
+async fn may_have_sessions<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     group: &Group,
     site: &SiteName,
@@ -44,8 +45,9 @@ async fn has_sessions<K: Cache, L: CachePublication, D: Database, S: GroupStore,
     let Some((run, address)) = group.run().zip(CacheAddress::of(group, site)) else {
         return false;
     };
-    let Ok(seen) = ctx.cache.observe(&address).await else {
-        return false;
+    let seen = match ctx.cache.observe(&address).await {
+        Ok(seen) => seen,
+        Err(error) => return !matches!(error, CacheError::Gone { .. }),
     };
     let recorded = || group.status.dragonfly.as_ref()?.master_replication_id.clone();
     let original = ctx.memory.history(run.run_id).or_else(recorded);

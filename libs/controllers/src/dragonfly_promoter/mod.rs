@@ -59,7 +59,7 @@ fn failed(reason: Reason, detail: String) -> Fact {
         reason,
         detail,
         deferred: false,
-        data_intact: false,
+        no_loss_found: false,
     })
 }
 

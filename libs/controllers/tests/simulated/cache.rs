@@ -318,10 +318,14 @@ fn a_slow_api_server_is_no_stalled_link() {
     assert_eq!(obstacle, None);
 }
 
-/// A target that stalls has lost no session while its source lives, and sessions count as lost when the source has died. spec: PF-DFY-08
+/// When the target stalls, sessions count as lost only if the source has died. spec: PF-DFY-08
 #[test]
-fn sessions_are_intact_only_on_evidence() {
-    for (source, expected) in [(CacheAnswers::Yes, None), (CacheAnswers::Gone, Some(Sessions::Lost))] {
+fn sessions_are_lost_only_on_evidence() {
+    for (source, expected) in [
+        (CacheAnswers::Yes, None),
+        (CacheAnswers::No, None),
+        (CacheAnswers::Gone, Some(Sessions::Lost)),
+    ] {
         let scene = Scene::new(Proceed);
         scene.world.bring_to(Phase::WaitingForDragonflySync);
         scene.change(TARGET, |server| server.offset = 3);

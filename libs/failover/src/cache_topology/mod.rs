@@ -75,6 +75,9 @@ impl CacheTopology {
             action::decide(self, &view, &leader, &mut plan);
             warnings::stale_masters(self, &view, &leader, &mut plan);
             self.disconnect_former_masters(&view, &leader, &mut plan);
+            if let Leader::Serving { site, .. } = &leader {
+                support::check_engines(looks, site, &mut plan.status);
+            }
             support::check_versions(looks, &mut plan.status);
         }
         plan.labels = Some(roles::labels(&plan, &view, &leader));

@@ -116,9 +116,23 @@ pub(super) fn labels(plan: &CachePlan, view: &View<'_>, leader: &Leader) -> BTre
     let labels = plan.status.sites.iter().map(|site| {
         let name = SiteName::new(site.name.clone());
         let traffic = served == Some(&name) && losing != Some(&name);
-        (name, (site.role, traffic))
+        // The Service selects by role as well as by traffic.
+        let is_master = traffic && site.role == CacheSiteRole::Unreachable && may_serve_unseen(view, &name);
+        (
+            name,
+            (if is_master { CacheSiteRole::Master } else { site.role }, traffic),
+        )
     });
     labels.collect()
+}
+
+/// Whether a master that this process cannot read may still serve its clients.
+fn may_serve_unseen(view: &View<'_>, master: &SiteName) -> bool {
+    match view.looks.get(master) {
+        Some(CacheLook::Silent(_) | CacheLook::Refused(_)) => true,
+        Some(CacheLook::Gone) => best_replica(view, master).is_some_and(|(_, seen)| is_ready_replica(seen)),
+        Some(CacheLook::Seen(_) | CacheLook::Loading) | None => false,
+    }
 }
 
 /// Whether the master's process is gone, and a replica that has lost its link confirms that.

@@ -1,5 +1,6 @@
 //! Caches that cannot be managed: an engine that is too old, or another program that manages them.
 
+use bloodraven_types::SiteName;
 use bloodraven_types::cache::{CacheEngine, CachePhase, DragonflyStatus};
 
 use super::plan::CacheLooks;
@@ -29,6 +30,24 @@ pub(super) fn check_versions(looks: &CacheLooks, status: &mut DragonflyStatus) {
     if let Some((site, problem)) = too_old.filter(|_| status.phase == CachePhase::Ready) {
         status.phase = CachePhase::Degraded;
         status.message = format!("the cache of \"{site}\": {problem}");
+    }
+}
+
+/// Caches of different engines are degraded: no takeover works between them, and Valkey cannot replicate from Dragonfly.
+pub(super) fn check_engines(looks: &CacheLooks, master: &SiteName, status: &mut DragonflyStatus) {
+    let Some(engine) = looks.get(master).and_then(|look| Some(look.report()?.engine)) else {
+        return;
+    };
+    let mut engines = looks
+        .iter()
+        .filter_map(|(site, look)| Some((site, look.report()?.engine)));
+    if let Some((site, other)) = engines.find(|(_, other)| *other != engine && status.phase != CachePhase::Promoting) {
+        status.phase = CachePhase::Degraded;
+        status.message = format!(
+            "the cache of \"{site}\" is {}, but its master is {}; run one engine on all sites",
+            other.as_str(),
+            engine.as_str()
+        );
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_types::cache::{CacheEngine, CacheSiteRole};
+use bloodraven_types::cache::{CacheEngine, CachePhase, CacheSiteRole};
 use bloodraven_types::{EventReason, SiteName};
 
 use super::leader::Leader;
@@ -39,7 +39,7 @@ pub(super) fn after_restart(topology: &mut CacheTopology, view: &View<'_>, leade
     for (replica, seen) in view.seen().filter(|(_, seen)| seen.engine == CacheEngine::Dragonfly) {
         let was_replica = view
             .recorded(replica)
-            .is_some_and(|one| one.role == CacheSiteRole::Replica);
+            .is_some_and(|one| one.role == CacheSiteRole::Replica && one.engine == Some(seen.engine));
         let has_copied = !seen.is_master() && seen.replication_id == master.replication_id;
         if was_replica && has_copied && !view.has_restarted(replica) && view.known.active_site.as_ref() == Some(site) {
             let message = format!(
@@ -88,6 +88,8 @@ pub(super) fn not_rejoined(topology: &mut CacheTopology, view: &View<'_>, master
         };
         if view.group.spec.poll_interval.get() * topology.lasted(Anomaly::NotRejoined, site) >= REJOINS_WITHIN {
             let message = format!("the cache of \"{site}\" does not follow that of \"{master}\": {advice}");
+            plan.status.phase = CachePhase::Degraded;
+            plan.status.message.clone_from(&message);
             topology.tell_once(EventReason::CacheNotRejoined, site, message, plan);
         }
     }
@@ -111,11 +113,15 @@ fn advice(look: &CacheLook, is_attachable: bool) -> Option<String> {
         CacheLook::Refused(detail) => return Some(format!("{detail}; check its password and ACL")),
         CacheLook::Seen(seen) => match (seen.link(), is_attachable) {
             (Some(link), _) if link.up || link.syncing => return None,
-            (Some(_), true) => "its link to the master stays down; check its log, and restart it",
+            (Some(_), true) => {
+                "its link to the master stays down; check its log, and that the master accepts the password in the Secret"
+            }
             (Some(_), false) => {
                 "it holds data that the master lacks; to discard that data, make it a replica with REPLICAOF"
             }
-            (None, true) => "it stays a master after REPLICAOF; check its log, and restart it",
+            (None, true) => {
+                "it stays a master after REPLICAOF; check its log, and that the master accepts the password in the Secret"
+            }
             (None, false) => return None,
         },
     };

@@ -254,7 +254,7 @@ fn without_cache(group: &Group, run: &PlannedFailover, failed: &CacheFailed, now
     let mut dragonfly = next.dragonfly.take().unwrap_or_default();
     let about_cache = is_about_cache(failed.reason);
     // A failure of MySQL is found before any cache is changed.
-    dragonfly.sessions = (about_cache && !failed.data_intact).then_some(Sessions::Lost);
+    dragonfly.sessions = (about_cache && !failed.no_loss_found).then_some(Sessions::Lost);
     dragonfly.reason = about_cache.then_some(failed.reason);
     let announced = dragonfly.takeover.is_some();
     if let Some(takeover) = &mut dragonfly.takeover {
@@ -288,7 +288,7 @@ const fn failure(reason: Reason, detail: String) -> CacheFailed {
         reason,
         detail,
         deferred: false,
-        data_intact: false,
+        no_loss_found: false,
     }
 }
 

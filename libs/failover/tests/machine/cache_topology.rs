@@ -286,7 +286,7 @@ fn a_cache_that_does_not_come_back_is_named() {
         (Loading, "stuck in its takeover, so restart it"),
         (Gone, "start it"),
         (silent(), "restart it"),
-        (replica(PDX, false, "two", 90), "restart it"),
+        (replica(PDX, false, "two", 90), "password"),
     ] {
         let mut caches = Caches::new()
             .mysql_moved()

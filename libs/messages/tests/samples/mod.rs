@@ -160,7 +160,7 @@ fn facts() -> Vec<Fact> {
             reason: Reason::ForeignWritable,
             detail: "no answer".to_owned(),
             deferred: false,
-            data_intact: false,
+            no_loss_found: false,
         }),
         Fact::Promoted(Promoted {
             target_server_uuid: target_uuid(),

@@ -136,7 +136,7 @@ pub(crate) fn cache_failed(reason: Reason) -> Fact {
         reason,
         detail: "as told".to_owned(),
         deferred: false,
-        data_intact: false,
+        no_loss_found: false,
     })
 }
 

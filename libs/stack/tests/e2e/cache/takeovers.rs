@@ -105,12 +105,7 @@ async fn a_dragonfly_takes_over_and_its_old_site_is_attached_again() -> TestResu
 /// spec: PF-DFY-04, PF-DFY-07, PF-DFY-08. report: B64, B65
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unconfirmed_takeover_is_recorded_as_failed() -> TestResult {
-    // While the late reply is pending, the source has exited and the target does not respond, so no master can show the sessions.
-    for (manner, leads, sessions) in [
-        ("never", "iad", None),
-        ("late:20000", "pdx", Some(Sessions::Lost)),
-        ("unheard", "pdx", None),
-    ] {
+    for (manner, leads) in [("never", "iad"), ("late:20000", "pdx"), ("unheard", "pdx")] {
         let stack = up(&format!("cache-{}", &manner[..4]), CacheProgram::StandIn, "Proceed").await?;
         let ledger = stack.start_ledger().await?;
         stack
@@ -131,7 +126,7 @@ async fn an_unconfirmed_takeover_is_recorded_as_failed() -> TestResult {
         println!("{manner}: the takeover held the run up for {held:?}");
         // The takeover's second, half a second for its reply, and the polls around it.
         assert!(held < Duration::from_secs(2 + 5), "{manner}: {held:?}");
-        assert_eq!(cache.sessions, sessions, "{manner}");
+        assert_eq!(cache.sessions, None, "{manner}");
         if manner != "late:20000" {
             service_leads_to(&stack, leads).await?;
         }
