@@ -47,8 +47,8 @@ fn charts_are_linted() {
 fn the_definition_of_external_dns_is_left_alone() {
     let k8s = charts().join("..");
     for file in [
-        "README.md",
-        "existing-servers.md",
+        "docs/install.md",
+        "docs/existing-servers.md",
         "charts/bloodraven/templates/NOTES.txt",
     ] {
         let said = std::fs::read_to_string(k8s.join(file)).unwrap();
