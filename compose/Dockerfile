@@ -1,15 +1,15 @@
-# One image with every program of Bloodraven, each at /usr/bin/<name>:
+# One image with all Bloodraven binaries, each at /usr/bin/<name>:
 #
 #     docker build --file compose/Dockerfile --tag bloodraven:dev .
 #
-# It needs BuildKit, which docker has had by default since release 23. `cargo xtask images` makes the same image with this machine's own
-# Rust: it takes the final stage from here and fills /image itself.
+# Requires BuildKit, the default since Docker 23. `cargo xtask images` builds the same image with the host's Rust
+# toolchain: it reuses the final stage of this file and populates /image itself.
 ARG RUST_IMAGE=rust:1.95-bookworm
 FROM ${RUST_IMAGE} AS build
 ARG SOURCE_DATE_EPOCH=0
 WORKDIR /source
 COPY . .
-# Registry and build folder outlive a build, so that the next one compiles only what has changed.
+# Cache the registry and the target directory, so that the next build compiles only what changed.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/usr/local/cargo/bloodraven-build \
     --mount=type=cache,target=/source/target \

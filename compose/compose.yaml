@@ -2,9 +2,9 @@
 #
 #   setup ─► control plane, NATS, MySQL ─► prepare ─► sidecars ─► open ─► controllers, orders-primary ─► client
 #
-# Every site has a network of its own. The network "sites" joins the sites, the controllers and the Service.
+# Each site has its own network. The "sites" network connects the sites, the controllers and the Service.
 
-# What all of Bloodraven's programs have in common. The image is built, never pulled: no published image has this name.
+# Settings shared by all Bloodraven components. The image is always built locally: no published image has this name.
 x-program: &program
   image: ${BLOODRAVEN_IMAGE:-bloodraven:dev}
   build: { context: .., dockerfile: compose/Dockerfile }
@@ -15,7 +15,7 @@ x-program: &program
   restart: unless-stopped
   healthcheck: { test: [CMD, bloodraven-compose, ready], interval: 20s, timeout: 10s }
 
-# What runs once at each start. It waits by itself for the servers that it needs, which is quicker than their health checks.
+# Jobs that run once per start. They wait for their servers themselves, which is faster than using health checks.
 x-once: &once
   <<: *program
   restart: "no"
@@ -27,17 +27,17 @@ x-mysql: &mysql
   restart: unless-stopped
   stop_grace_period: 30s
   environment:
-    # root comes in by the server's Unix socket only.
+    # root can connect only through the server's Unix socket.
     MYSQL_ALLOW_EMPTY_PASSWORD: "yes"
     MYSQL_ROOT_HOST: localhost
     MYSQL_INITDB_SKIP_TZINFO: "yes"
-  # By TCP: while the image makes its data, a server answers on the socket alone.
+  # Check over TCP: while the image initializes its data, the server listens only on the Unix socket.
   healthcheck: { test: [CMD, mysqladmin, --host=127.0.0.1, --user=nobody, ping], interval: 20s, timeout: 10s }
 
 x-sidecar: &sidecar
   <<: *program
   command: [bloodraven-sidecar]
-  # mysqld's own user, who may read its files and end it.
+  # Run as the mysqld user, which can read the server's files and kill its process.
   user: "999:999"
   depends_on: { prepare: { condition: service_completed_successfully } }
 
@@ -66,7 +66,7 @@ x-settings: &settings
   BLOODRAVEN_BUS__PASSWORD_FILE: /run/bloodraven/nats-password
   BLOODRAVEN_KUBERNETES__NAMESPACE: default
   BLOODRAVEN_LEADER__NAMESPACE: bloodraven-system
-  # With one replica no other waits for the end of this lease, and a busy machine may take its time.
+  # With a single replica no standby waits for this lease to expire, and a long lease tolerates a busy machine.
   BLOODRAVEN_LEADER__LEASE_DURATION: 30s
   BLOODRAVEN_MYSQL__PASSWORD_FILE: /run/bloodraven/mysql-password
   BLOODRAVEN_MYSQL__REPLICATION_PASSWORD_FILE: /run/bloodraven/replication-password
@@ -75,7 +75,7 @@ x-valkey: &valkey
   image: ${VALKEY_IMAGE:-valkey/valkey:9.1}
   restart: unless-stopped
   healthcheck: { test: [CMD, valkey-cli, ping], interval: 20s, timeout: 10s }
-  # Started where COMPOSE_PROFILES in .env has them.
+  # Started only if listed in COMPOSE_PROFILES in .env.
   profiles: [valkey, observability]
   depends_on: { setup: { condition: service_completed_successfully } }
 
@@ -85,10 +85,11 @@ x-dragonfly: &dragonfly
   profiles: [dragonfly]
   depends_on: { setup: { condition: service_completed_successfully } }
 
-# What these three images have cannot ask their servers. The volume `probe` has a program that can, and all that it needs: `setup` puts it there.
-# `ld.so` loads it with its libraries; where it needs none, as in a release image, `ld.so` is the program itself.
+# These three images have no tool for health checks, so `setup` copies a probe binary and its libraries to the `probe`
+# volume. `ld.so` loads the binary with those libraries. If it needs none, as in a release image, `ld.so` is the binary
+# itself.
 x-nats: &nats
-  # The servers in Go share the processors with everything else: they collect garbage less often.
+  # The Go servers share CPUs with everything else, so they collect garbage less often.
   environment: &go { GOGC: "300" }
   image: ${NATS_IMAGE:-nats:2}
   restart: unless-stopped
@@ -100,7 +101,8 @@ x-nats: &nats
   depends_on: { setup: { condition: service_completed_successfully } }
 
 services:
-  # Makes passwords, keys and certificates, each in a volume for its reader, and ./kubeconfig and ./nats-url for you.
+  # Generates passwords, keys and certificates, each in a volume for its consumer, and writes ./kubeconfig and
+  # ./nats-url for you.
   setup:
     <<: *once
     command:
@@ -126,7 +128,7 @@ services:
       - client:/out/client
       - probe:/out/probe
 
-  # The control plane: Kubernetes' API without nodes.
+  # The control plane: a Kubernetes API server without nodes.
   etcd:
     image: ${ETCD_IMAGE:-registry.k8s.io/etcd:3.6.5-0}
     entrypoint: [etcd]
@@ -159,11 +161,11 @@ services:
       - --service-account-signing-key-file=/keys/service-accounts.key
       - --service-account-key-file=/keys/service-accounts.crt
       - --service-cluster-ip-range=10.0.0.0/24
-      # Only what Bloodraven and kubectl use: the other APIs would take half of each start.
+      # Enable only the APIs that Bloodraven and kubectl use. The others would double the startup time.
       - "--runtime-config=api/all=false,api/v1=true,apiextensions.k8s.io/v1=true,apiregistration.k8s.io/v1=true,\
         authentication.k8s.io/v1=true,authorization.k8s.io/v1=true,coordination.k8s.io/v1=true,discovery.k8s.io/v1=true,\
         events.k8s.io/v1=true,networking.k8s.io/v1=true,rbac.authorization.k8s.io/v1=true"
-      # Plugins that need one of those, or a controller that does not run here.
+      # Admission plugins that need a disabled API or a controller that does not run here.
       - "--disable-admission-plugins=CertificateApproval,CertificateSigning,CertificateSubjectRestriction,DefaultIngressClass,\
         DefaultStorageClass,DefaultTolerationSeconds,LimitRanger,MutatingAdmissionWebhook,PersistentVolumeClaimResize,Priority,\
         ResourceQuota,RuntimeClass,ServiceAccount,StorageObjectInUseProtection,TaintNodesByCondition,ValidatingAdmissionPolicy,\
@@ -193,7 +195,7 @@ services:
     command: [--config, /etc/nats/nats.conf, --name, nats-3]
     volumes: ["./nats.conf:/etc/nats/nats.conf:ro", "nats-keys:/etc/nats/keys:ro", "probe:/probe:ro", "nats-3:/data"]
 
-  # The site iad: its network and process ids, then what runs there.
+  # The site iad: its network and PID namespaces, then its containers.
   iad:
     <<: *program
     command: [bloodraven-compose, host]
@@ -227,7 +229,7 @@ services:
     network_mode: service:iad
     volumes: ["caches:/run/caches:ro"]
 
-  # The site pdx: its network and process ids, then what runs there.
+  # The site pdx: its network and PID namespaces, then its containers.
   pdx:
     <<: *program
     command: [bloodraven-compose, host]
@@ -261,7 +263,7 @@ services:
     network_mode: service:pdx
     volumes: ["caches:/run/caches:ro"]
 
-  # The site ord: its network and process ids, then what runs there.
+  # The site ord: its network and PID namespaces, then its containers.
   ord:
     <<: *program
     command: [bloodraven-compose, host]
@@ -295,7 +297,7 @@ services:
     network_mode: service:ord
     volumes: ["caches:/run/caches:ro"]
 
-  # Accounts, guards and replication of the empty servers; definitions, rights, pods and the group.
+  # Sets up accounts, guards and replication on the empty servers, and creates the CRDs, RBAC, pods and the group.
   prepare:
     <<: *once
     command:
@@ -327,7 +329,7 @@ services:
       mysql-iad: { condition: service_started }
       mysql-pdx: { condition: service_started }
       mysql-ord: { condition: service_started }
-  # The first server takes writes once a sidecar stands beside each.
+  # Makes the first server writable once every server has a running sidecar.
   open:
     <<: *once
     command: [bloodraven-compose, open, --site=iad, --site=pdx, --site=ord]
@@ -376,7 +378,7 @@ services:
     command: [bloodraven-publisher]
     environment: { <<: *settings, BLOODRAVEN_KUBERNETES__KUBECONFIG: /run/bloodraven/bloodraven-publisher.kubeconfig }
 
-  # The Service of the primary: in a cluster kube-proxy does this.
+  # The primary Service. In a real cluster, kube-proxy does this.
   orders-primary:
     <<: *program
     command:
@@ -395,7 +397,7 @@ services:
     volumes: ["client:/run/bloodraven:ro"]
     depends_on: { open: { condition: service_completed_successfully } }
 
-  # An application that writes through the Service and remembers every acknowledgement.
+  # An application that writes through the Service and records every acknowledged write.
   client: &client
     <<: *program
     command:
@@ -411,7 +413,8 @@ services:
     networks: [sites]
     volumes: ["client:/run/bloodraven:ro", "ledger:/ledger"]
     depends_on: { orders-primary: { condition: service_started } }
-  # Clients that know one site only, as one does that still has an old address; they reach it when the controllers do not.
+  # Clients pinned to one site, like a client with a stale address. They can reach the site even when the controllers
+  # cannot.
   client-iad: &stray
     <<: *client
     command: [bloodraven-ledger, write, --endpoint=iad:3306, *password, *ledger, --writers=1, --tick=200ms, --slot=100ms]
@@ -421,7 +424,7 @@ services:
     <<: *stray
     command: [bloodraven-ledger, write, --endpoint=pdx:3306, *password, *ledger, --writers=1, --tick=200ms, --slot=100ms]
     networks: [pdx]
-  # Says what became of them: docker compose stop client; docker compose run --rm judge
+  # Reports what happened to the clients' writes: docker compose stop client; docker compose run --rm judge
   judge:
     <<: *client
     command:
@@ -437,7 +440,7 @@ services:
     restart: "no"
     profiles: [judge]
 
-  # Numbers and alerts: docker compose up prometheus
+  # Metrics and alerts: docker compose up prometheus
   prometheus:
     image: ${PROMETHEUS_IMAGE:-prom/prometheus:v3.5.0}
     command: [--config.file=/etc/prometheus/prometheus.yaml, --storage.tsdb.path=/prometheus]
@@ -469,7 +472,8 @@ volumes:
   mysql-iad: {}
   mysql-pdx: {}
   mysql-ord: {}
-  # In memory: a lock that a killed server has left names a process that may be another one after the next start.
+  # In memory, because a lock file left by a killed server holds a PID that may belong to another process after a
+  # restart.
   socket-iad: &sockets { driver_opts: { type: tmpfs, device: tmpfs, o: mode=1777 } }
   socket-pdx: *sockets
   socket-ord: *sockets

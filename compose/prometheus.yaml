@@ -1,4 +1,4 @@
-# Who is looked at, and by which alerts: the chart's.
+# Scrape targets, and the alerting rules from the chart.
 global: { scrape_interval: 5s, evaluation_interval: 5s }
 rule_files: [/etc/prometheus/alerts.yaml]
 scrape_configs:

@@ -1,10 +1,10 @@
-# The admission ends in the middle of a planned failover, and while nothing happens.
+# The admission controller is killed during a planned failover, and while the group is idle.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:
   name: admission
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the admission
+    chaos.bloodraven.shipstream.io/breaks: the admission controller
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"

@@ -1,5 +1,5 @@
-# The API server is gone, and the only site that could take over too. No site promises to stay back, so that the primary fences itself when its
-# lease ends, and takes writes again once the API server is back. report: B45
+# The API server and the only failover candidate are down. No site promises not to take over, so the primary fences
+# itself when its lease expires. It accepts writes again once the API server is back. report: B45
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

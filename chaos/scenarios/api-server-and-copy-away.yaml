@@ -1,5 +1,5 @@
-# The API server is gone, and a site that is never promoted too. The sidecar of the other candidate still promises to stay back, so that writes go
-# on. report: B45
+# The API server and a site that is never promoted are down. The candidate's sidecar still promises not to take over, so
+# writes continue. report: B45
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

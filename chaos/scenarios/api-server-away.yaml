@@ -1,4 +1,5 @@
-# The API server is gone for five minutes, as in an upgrade of the control plane. All sites are well and reach each other, so that writes go on.
+# The API server is down for five minutes, as in a control plane upgrade. All sites are healthy and can reach each
+# other, so writes continue.
 # report: B45
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos

@@ -1,4 +1,4 @@
-# The API server ends in the middle of what it records, and is started again at once.
+# The API server is killed while it records state, and restarts immediately.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

@@ -1,11 +1,10 @@
-# Others keep the processors busy while the role is moved.
-# At rest the fault must not cause a failover.
+# Other processes saturate the CPUs during a planned failover. In an idle group the fault must not cause a failover.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: StressChaos
 metadata:
   name: processors
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the processors
+    chaos.bloodraven.shipstream.io/breaks: the CPUs
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"

@@ -1,4 +1,4 @@
-# The leading cache is gone while the role moves, or stands still. Databases do not wait for it.
+# The primary cache is down or frozen during a failover. MySQL does not wait for the cache.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

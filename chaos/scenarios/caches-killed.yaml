@@ -1,4 +1,4 @@
-# The leading cache ends while the role moves, and comes back empty.
+# The primary cache is killed during a failover and restarts empty.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

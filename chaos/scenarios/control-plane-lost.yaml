@@ -1,5 +1,5 @@
-# The API server is gone for less than the write lease lasts, then its store. Chaos Mesh does nothing to the control plane of a cluster, whose
-# pods are static.
+# The API server is down for less than the write lease duration, and then etcd is. On a cluster, Chaos Mesh cannot
+# affect the control plane, whose pods are static.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

@@ -1,10 +1,11 @@
-# One controller after the other stands still, or is gone, for two seconds: whatever a failover needs next is away.
+# Each controller in turn is frozen or down for two seconds, so the controller that a failover needs next is
+# unavailable.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:
   name: admission
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the admission
+    chaos.bloodraven.shipstream.io/breaks: the admission controller
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
@@ -74,7 +75,7 @@ kind: PodChaos
 metadata:
   name: dragonfly-promoter
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the dragonfly promoter
+    chaos.bloodraven.shipstream.io/breaks: the Dragonfly promoter
     chaos.bloodraven.shipstream.io/after: 5s
 spec:
   action: pod-failure

@@ -1,4 +1,4 @@
-# All controllers are gone for a while, or stand still.
+# All controllers are temporarily down or frozen.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

@@ -1,11 +1,12 @@
-# The target's link falls silent between the grant of a planned failover and its fence, so the target lacks the last writes. The run has to wait
-# behind the fence until they have arrived. target-behind plays the same cut before the request, and as a reset.
+# The target's link drops all packets between the grant of a planned failover and the fence, so the target lacks the
+# last writes. After fencing, the run must wait until those writes arrive. target-behind injects the same partition
+# before the request, and also as a reset.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
   name: target
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the primary's link to the site that is to take over
+    chaos.bloodraven.shipstream.io/breaks: the primary's link to the failover target
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
@@ -21,8 +22,9 @@ spec:
   target: { mode: all, selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: mysql, shipstream.io/site: pdx } } }
   duration: 10s
 ---
-# In containers the caches share the link. A run would wait for them too, and so lose nothing even if it did not wait for MySQL.
-# The cache stays away until the run has ended: one that has just come back empty is waited for until maxSyncWait.
+# In containers the caches share the link. A run would wait for them too, and so lose nothing even if it did not wait
+# for MySQL. The cache stays down until the run completes, because a run waits up to maxSyncWait for a cache that has
+# just restarted empty.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

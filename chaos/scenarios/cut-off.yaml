@@ -1,5 +1,6 @@
-# Every choice of what the primary can lose, alone and together. All of it also one way, refused instead of unanswered, and while its server is
-# busy. A primary that has to stop does so after 10 s: without another in its place no client could write for the other 20 s. report: B70, B78
+# The primary loses every combination of its links. The partitions are also tested one-way, with connections refused
+# instead of dropped, and with the server under load. A primary that must stop accepting writes does so after 10 s;
+# without a new primary, the write outage would last the remaining 20 s. report: B70, B78
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:

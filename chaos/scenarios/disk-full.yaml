@@ -1,10 +1,10 @@
-# The primary's disk is full. MySQL waits until there is room again, and looks once a minute.
+# The primary's disk is full. MySQL waits for free space and checks once a minute.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: IOChaos
 metadata:
   name: full
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: "the primary's disk: no room"
+    chaos.bloodraven.shipstream.io/breaks: "the primary's disk: full"
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"

@@ -1,4 +1,4 @@
-# Each write of the primary takes half a second longer, also while its role is moved.
+# Each disk write on the primary is delayed by half a second, including during a planned failover.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: IOChaos
 metadata:

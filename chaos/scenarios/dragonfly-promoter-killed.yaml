@@ -1,10 +1,10 @@
-# The dragonfly promoter ends in the middle of a planned failover or of an emergency, and while nothing happens.
+# The Dragonfly promoter is killed during a planned or emergency failover, and while the group is idle.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:
   name: dragonfly-promoter
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the dragonfly promoter
+    chaos.bloodraven.shipstream.io/breaks: the Dragonfly promoter
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"

@@ -1,4 +1,4 @@
-# etcd ends in the middle of what it records, and is started again at once.
+# etcd is killed while it records state, and restarts immediately.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

@@ -1,4 +1,5 @@
-# Everything loses power within moments: sites, caches, controllers, NATS and the control plane. ord stays away for longer than clients may wait.
+# Sites, caches, controllers, NATS and the control plane lose power almost simultaneously. ord stays down for longer
+# than the allowed write outage.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

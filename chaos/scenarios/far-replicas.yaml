@@ -1,11 +1,11 @@
-# The role is moved there and back 24 times while what iad sends takes half a second longer: whenever it goes away from there, the replicas are
-# behind, and what clients were told has to reach the target first.
+# 24 planned failovers back and forth while traffic from iad is delayed by half a second. In each failover away from iad
+# the replicas lag, and acknowledged writes must reach the target before it is promoted.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
   name: far
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the primary's link to its replicas, half a second longer
+    chaos.bloodraven.shipstream.io/breaks: the primary's link to its replicas, delayed by 500 ms
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"

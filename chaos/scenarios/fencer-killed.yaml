@@ -1,4 +1,4 @@
-# The fencer ends in the middle of a planned failover, and while nothing happens.
+# The fencer is killed during a planned failover, and while the group is idle.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

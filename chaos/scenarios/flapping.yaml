@@ -1,4 +1,4 @@
-# The link of the primary comes and goes.
+# The primary's network link flaps.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
@@ -25,7 +25,7 @@ kind: NetworkChaos
 metadata:
   name: cut-2
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the same link once more
+    chaos.bloodraven.shipstream.io/breaks: the same link again
     chaos.bloodraven.shipstream.io/after: 6s
 spec:
   action: partition
@@ -41,7 +41,7 @@ kind: NetworkChaos
 metadata:
   name: cut-3
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the same link once more
+    chaos.bloodraven.shipstream.io/breaks: the same link again
     chaos.bloodraven.shipstream.io/after: 12s
 spec:
   action: partition
@@ -57,7 +57,7 @@ kind: NetworkChaos
 metadata:
   name: cut-4
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the same link once more
+    chaos.bloodraven.shipstream.io/breaks: the same link again
     chaos.bloodraven.shipstream.io/after: 18s
 spec:
   action: partition

@@ -1,5 +1,5 @@
-# Controllers and replicas lose the primary, which learns from its lease that it is replaced. Its fence waits for what a backup or a long write
-# holds: that is no fence yet. report: B22
+# The primary is partitioned from the controllers and replicas, and learns from its lease that it is being replaced. Its
+# fence blocks on a lock held by a backup or a long write, and a blocked fence must not count as a fence. report: B22
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:

@@ -1,12 +1,11 @@
-# The link between the sites loses packets, and the role is moved over it. With two administrators one asks for the opposite of what the other has
-# asked for, or both ask for the same at the same moment.
-# At rest the fault must not cause a failover.
+# Planned failovers run over a link that loses packets. With two administrators, their requests either conflict or are
+# identical and simultaneous. In an idle group the fault must not cause a failover.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
   name: lossy
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the primary's link to its replicas, which loses 15 of 100 packets
+    chaos.bloodraven.shipstream.io/breaks: the primary's link to its replicas, with 15% packet loss
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"

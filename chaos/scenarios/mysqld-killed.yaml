@@ -1,4 +1,4 @@
-# mysqld of the primary ends without a word, and is started again at once.
+# The primary's mysqld is killed and restarts immediately.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

@@ -1,11 +1,11 @@
-# The link between the sites is narrow, and the role is moved over it.
-# At rest the fault must not cause a failover.
+# A planned failover runs over a low-bandwidth link between the sites. In an idle group the fault must not cause a
+# failover.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
   name: narrow
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the primary's link to its replicas, down to 100 kB a second
+    chaos.bloodraven.shipstream.io/breaks: the primary's link to its replicas, limited to 100 kB/s
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"

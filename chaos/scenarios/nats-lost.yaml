@@ -1,4 +1,4 @@
-# All NATS servers are gone for a while, or stand still, also while no site takes writes since the role is on its way. report: B53
+# All NATS servers are temporarily down or frozen, including during the write outage of a failover. report: B53
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

@@ -1,5 +1,5 @@
-# The NATS server that leads the runs' messages is gone for a while, or stands still. On a cluster it is any of the three.
-# It stays away for longer than clients may wait. report: B54
+# The NATS server that leads the failover stream is down or frozen for longer than the allowed write outage. On a
+# cluster, any of the three servers is chosen. report: B54
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

@@ -1,4 +1,5 @@
-# Two of three NATS servers are gone, so the stream takes no writes. A failover has to end without it, long before they are back. report: B53
+# Two of three NATS servers are down, so the stream accepts no writes. A failover must complete without the stream, long
+# before the servers return. report: B53
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:
@@ -25,7 +26,7 @@ kind: PodChaos
 metadata:
   name: second
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: a second one
+    chaos.bloodraven.shipstream.io/breaks: a second NATS server
 spec:
   action: pod-failure
   mode: all

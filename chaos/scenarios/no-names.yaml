@@ -1,10 +1,10 @@
-# The primary and its sidecar find no name: nothing that is connected by then may end for it.
+# DNS lookups fail for the primary and its sidecar. Established connections must not be closed as a result.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: DNSChaos
 metadata:
   name: names
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: names at the primary
+    chaos.bloodraven.shipstream.io/breaks: DNS on the primary
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"

@@ -1,11 +1,11 @@
-# An administrator's script opens the fenced source while the role is on its way over a slow link. The run has to see it before it opens the
-# target.
+# An administrator's script makes the fenced source writable during a planned failover over a slow link. The run must
+# detect this before it makes the target writable.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
   name: slow
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the primary's link to its replicas, 40 ms longer
+    chaos.bloodraven.shipstream.io/breaks: the primary's link to its replicas, delayed by 40 ms
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"

@@ -1,5 +1,5 @@
-# Every site loses power at the same moment, and the former primary stays away longest. What it has acknowledged may be nowhere else: a server
-# throws its relay log away when it starts.
+# All sites lose power at once, and the former primary stays down longest. Its acknowledged writes may exist nowhere
+# else, because a server discards its relay log at startup.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

@@ -1,4 +1,4 @@
-# Every site loses power at the same moment, and ord stays away for longer than clients may wait.
+# All sites lose power at once, and ord stays down for longer than the allowed write outage.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

@@ -1,4 +1,4 @@
-# The publisher ends in the middle of a planned failover or of an emergency, and while nothing happens.
+# The publisher is killed during a planned or emergency failover, and while the group is idle.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

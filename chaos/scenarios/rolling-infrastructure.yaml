@@ -1,4 +1,4 @@
-# What the group runs on is restarted, one after the other, as an upgrade of the cluster does: NATS, caches, etcd and the API server.
+# NATS, the caches, etcd and the API server are restarted one at a time, as in a cluster upgrade.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

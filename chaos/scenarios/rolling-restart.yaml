@@ -1,4 +1,4 @@
-# The controllers and every site are restarted, one after the other, as an upgrade does.
+# The controllers and all sites are restarted one at a time, as in an upgrade.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

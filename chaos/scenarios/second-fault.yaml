@@ -1,4 +1,4 @@
-# The primary is cut off, and the site that is about to take over dies.
+# The primary is partitioned, and then the site that is about to be promoted fails.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:

@@ -1,5 +1,5 @@
-# The primary's sidecar ends in the middle of a run, or stays away for longer than its lease. On Kubernetes from 1.29 on the chart's sidecar is
-# an init container, which Chaos Mesh does not find.
+# The primary's sidecar is killed during a run, or stays down for longer than its lease. On Kubernetes 1.29 and later
+# the chart's sidecar is an init container, which Chaos Mesh cannot select.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

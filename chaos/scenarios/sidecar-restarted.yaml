@@ -1,4 +1,5 @@
-# The primary's sidecar ends, and is started again within its lease: the guard must not fence, whatever the server is busy with.
+# The primary's sidecar is killed and restarts before its lease expires. The guard must not fence the server under any
+# load.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

@@ -1,5 +1,5 @@
-# The pod of the primary is gone for a while, or stands still with its connections open: its replicas go on
-# to say that they are connected. report: B36, B40
+# The primary's pod is temporarily down, or is frozen with its connections open so that its replicas still report being
+# connected. report: B36, B40
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

@@ -1,12 +1,12 @@
-# What iad sends to the other sites takes longer, and the role is moved over that link, also six times in a row. A client that still has
-# the old address must not write there. report: B69
-# At rest the fault must not cause a failover.
+# Planned failovers, including six in a row, run while traffic from iad to the other sites is delayed. A client that
+# still has the old address must not be able to write there. In an idle group the fault must not cause a failover.
+# report: B69
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
   name: slow
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the primary's link to its replicas, 40 ms longer
+    chaos.bloodraven.shipstream.io/breaks: the primary's link to its replicas, delayed by 40 ms
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"

@@ -1,5 +1,6 @@
-# The split-brain experiment: the primary loses its replicas, the controllers and the API server. Its clients are untouched and hold their
-# connections, and one of them is restarted meanwhile. `cargo xtask chaos split-brain` plays it on three kinds of groups.
+# The split-brain experiment: the primary is partitioned from its replicas, the controllers and the API server. Its
+# clients are unaffected and keep their connections, and one client restarts during the partition. `cargo xtask chaos
+# split-brain` runs this scenario on three kinds of group.
 # spec: SB-02, SB-05; report: B40, B70
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos

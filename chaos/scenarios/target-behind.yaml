@@ -1,11 +1,11 @@
-# The target's link falls silent. The target does not know it yet and passes for a working replica, but lacks every write since then. A run that is
-# asked for afterwards has to wait before its fence.
+# The target's link drops all packets. The target has not noticed yet and looks like a healthy replica, but lacks every
+# later write. A planned failover requested now must wait before it fences the source.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
   name: target
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the primary's link to the site that is to take over
+    chaos.bloodraven.shipstream.io/breaks: the primary's link to the failover target
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"

@@ -1,11 +1,12 @@
-# The target was cut off, and the role is moved to it as soon as its MySQL follows again. TCP repeats a lost packet less and less often: a connection
-# between the caches that was kept through the cut is silent for 20 s more. Admission replaces it before the fence.
+# The target was partitioned, and a planned failover to it starts as soon as MySQL replicates again. Because of TCP
+# retransmission backoff, a connection between the caches that survived the partition stalls for another 20 s. Admission
+# replaces that connection before the fence.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
   name: target
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the primary's link to the site that takes over afterwards
+    chaos.bloodraven.shipstream.io/breaks: the primary's link to the site that is promoted afterwards
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"

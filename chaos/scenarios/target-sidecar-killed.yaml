@@ -1,5 +1,5 @@
-# The sidecar of the site that is to take over ends without a word, and is started again at once. A planned failover waits 10 s for a target that
-# is silent, and has 30 s to make the source writable again.
+# The target's sidecar is killed and restarts immediately. A planned failover waits 10 s for an unresponsive target, and
+# has 30 s to make the source writable again.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

@@ -1,4 +1,4 @@
-# The group that the compose file serves.
+# The group that compose.yaml runs.
 apiVersion: shipstream.io/v1alpha1
 kind: MysqlFailoverGroup
 metadata:
@@ -9,11 +9,11 @@ spec:
     - { name: iad, role: PrimaryCandidate, host: iad, dragonfly: { port: 6379 } }
     - { name: pdx, role: PrimaryCandidate, host: pdx, dragonfly: { port: 6379 } }
     - { name: ord, role: DisasterRecovery, host: ord, dragonfly: { port: 6379 } }
-  # A write is acknowledged when another site has received it, so that an emergency loses none.
+  # A write is acknowledged only after another site has received it, so an emergency failover loses no data.
   durability: SemiSync
-  # So that the role can be moved back and forth at once.
+  # Allows failing over and back without waiting.
   failoverCooldown: 0s
-  # The cache beside MySQL moves with it.
+  # The cache fails over together with MySQL.
   dragonfly:
     enabled: true
     auth: { secretName: orders-cache }

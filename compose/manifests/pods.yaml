@@ -1,4 +1,4 @@
-# No kubelet runs here: these pods stay pending, and are there for the labels that Bloodraven keeps on them.
+# No kubelet runs here. These pods stay Pending and exist only to carry the labels that Bloodraven maintains.
 apiVersion: v1
 kind: Pod
 metadata:

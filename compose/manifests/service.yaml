@@ -1,4 +1,4 @@
-# The right of what stands for kube-proxy: to follow the pods.
+# Lets the kube-proxy stand-in watch pods.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: { name: service, namespace: default }

@@ -1,5 +1,6 @@
-# Both charts by Argo CD. It renders them anew each time and sees nothing of the cluster: passwords come from Secrets that are there before, and
-# certificates from cert-manager. Argo CD leaves Leases out and warns of it: the programs make theirs themselves.
+# Deploys both charts with Argo CD. Argo CD renders them on every sync without access to the cluster, so passwords must
+# come from existing Secrets and certificates from cert-manager. It skips Leases with a warning, which is harmless: the
+# controllers create their own.
 #
 #   new() { openssl rand -hex 20; }
 #   kubectl -n shop create secret generic mysql-controllers --from-literal=password="$(new)" --from-literal=replication-password="$(new)"
@@ -44,7 +45,8 @@ spec:
         controllers: {mysqlSecret: mysql-controllers}
         accounts: {existingSecret: mysql-servers}
         certificates: {certManager: true}
-  # The controllers keep in these which site was promoted last. A sync that wrote the first primary there again could open a site that lacks writes.
+  # The controllers record the last promoted site in these annotations. A sync that reset them to the initial primary
+  # could make a site writable that is missing writes.
   ignoreDifferences:
     - group: shipstream.io
       kind: MysqlFailoverGroup

@@ -1,9 +1,9 @@
-# The health of a MysqlFailoverGroup in Argo CD: a patch for its ConfigMap.
+# An Argo CD health check for MysqlFailoverGroup, as a patch for the argocd-cm ConfigMap.
 #
 #   kubectl -n argocd patch configmap argocd-cm --patch-file k8s/argocd/health.yaml
 #
-# Degraded while an automation hold stands, so that no sync goes on over a split brain that a human has to resolve, and while the group's
-# condition Degraded is True. Progressing until the group is Ready.
+# The group is Degraded while its Degraded condition is True, and while an automation hold is in effect, so that no sync
+# proceeds during a split brain that needs manual recovery. It is Progressing until it is Ready.
 data:
   resource.customizations.health.shipstream.io_MysqlFailoverGroup: |
     local os = require("os")
@@ -26,7 +26,7 @@ data:
         message = "automatic failover is held by run " .. (status.plannedFailoverHold.runID or "unknown"),
       }
     end
-    -- A hold whose status could not be written stands on its marker alone. Argo CD has functions for texts only with useOpenLibs.
+    -- If the status could not be written, only the marker records the hold. Argo CD offers string functions only with useOpenLibs.
     local marker = (annotations or {})["bloodraven.shipstream.io/planned-failover-terminal"] or ""
     if string ~= nil and string.find(marker, '"outcome":"ManualRecoveryRequired"', 1, true) ~= nil then
       return { status = "Degraded", message = "automatic failover is held by a terminal marker: " .. marker }
@@ -41,15 +41,15 @@ data:
     end
     local ready = conditions.Ready
     if ready == nil then
-      -- Controllers that keep no summary.
+      -- For controllers that do not write a summary.
       if status.activeSite == nil then
         return { status = "Degraded", message = "no site is the unique writable primary" }
       end
       return { status = "Healthy", message = status.activeSite .. " is the primary" }
     end
-    -- Where events fire is known from the first primary on. Before that nothing is broken: the servers start.
+    -- Where scheduled events fire is only known once there is a primary. Until then the servers are starting, not broken.
     local has_started = status.activeSite ~= nil or status.eventSchedule ~= nil
-    -- Replicas are led to their primary within seconds. Degraded in between would end a sync, and one that never joins is no progress.
+    -- Replicas join their primary within seconds. Degraded in that window would fail a sync, but a replica that never joins is not Progressing.
     local reason = is("Degraded") and conditions.Degraded.reason
     local lately = os.date("!%Y-%m-%dT%H:%M:%SZ", os.time() - 600)
     local is_joining = not is("Ready") and (ready.lastTransitionTime or "") > lately

@@ -29,16 +29,14 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: >-
-          A group of MySQL sites of which one is primary, and what is known of moving
-          that role.
+        description: A group of MySQL sites with one primary, and the state of its failovers.
         properties:
           spec:
-            description: A group of MySQL sites of which one is primary.
+            description: The desired state of a group of MySQL sites, one of which is the primary.
             properties:
               cloneTimeout:
                 default: 1h0m0s
-                description: How long replacing a site's data by another site's may take.
+                description: The timeout for recloning a site from another site.
                 maxLength: 32
                 pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
                 type: string
@@ -48,8 +46,8 @@ spec:
               connectionDrainTimeout:
                 default: 30s
                 description: >-
-                  How long ending the sessions that applications still have at a former primary
-                  may take.
+                  The timeout for killing the application sessions that remain on a former
+                  primary.
                 maxLength: 32
                 pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
                 type: string
@@ -57,56 +55,58 @@ spec:
                 - message: must be a duration from 1s to 10m
                   rule: duration(self) >= duration('1s') && duration(self) <= duration('10m')
               dns:
-                description: The DNS record that follows the primary.
+                description: The DNS record that points to the primary.
                 properties:
                   hostname:
-                    description: The name that follows the primary.
+                    description: The DNS name that points to the primary.
                     maxLength: 253
                     minLength: 1
                     type: string
                   rfc2136:
-                    description: >-
-                      The name server that is told of the record itself; by default external-dns is,
-                      by a `DNSEndpoint`.
+                    description: |-
+                      Sends dynamic updates directly to a name server. If unset, the record is published through external-dns with a
+                      `DNSEndpoint`.
                     properties:
                       algorithm:
                         default: HmacSha256
-                        description: What the key signs with.
+                        description: The TSIG algorithm.
                         enum:
                         - HmacSha256
                         - HmacSha384
                         - HmacSha512
                         type: string
                       keyName:
-                        description: The name of the key, as the name server knows it.
+                        description: The name of the TSIG key, as configured on the name server.
                         maxLength: 253
                         minLength: 1
                         type: string
                       port:
                         default: 53
-                        description: Its port; updates go over TCP.
+                        description: The name server's port. Updates use TCP.
                         format: int32
                         maximum: 65535
                         minimum: 1
                         type: integer
                       secretKey:
                         default: secret
-                        description: The entry with the key in it, in base64 as `tsig-keygen` and `keymgr` print it.
+                        description: >-
+                          The entry in the Secret that contains the TSIG key, in base64 as `tsig-keygen`
+                          and `keymgr` print it.
                         maxLength: 253
                         minLength: 1
                         type: string
                       secretName:
-                        description: A Secret in the group's namespace.
+                        description: The name of a Secret in the group's namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
                       server:
-                        description: The primary name server of the zone, a name or an IP address.
+                        description: The host name or IP address of the zone's primary name server.
                         maxLength: 253
                         minLength: 1
                         type: string
                       zone:
-                        description: The zone that the host name is in.
+                        description: The zone that contains `spec.dns.hostname`.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -127,25 +127,25 @@ spec:
                 - hostname
                 type: object
               dragonfly:
-                description: The cache beside MySQL.
+                description: The cache that fails over together with MySQL.
                 properties:
                   auth:
-                    description: The password of the caches.
+                    description: The credentials for the caches.
                     properties:
                       passwordKey:
                         default: password
-                        description: The key of the password in it.
+                        description: The key in the Secret that contains the password.
                         maxLength: 253
                         minLength: 1
                         type: string
                       secretName:
-                        description: A Secret in the group's namespace.
+                        description: The name of a Secret in the group's namespace.
                         maxLength: 253
                         minLength: 1
                         type: string
                       username:
                         description: >-
-                          The ACL user that the password belongs to; by default the server's `default`
+                          The ACL user that the password belongs to. Defaults to the server's `default`
                           user.
                         maxLength: 253
                         minLength: 1
@@ -161,11 +161,13 @@ spec:
                     default:
                       maxSyncWait: 30s
                       onSyncTimeout: Proceed
-                    description: The defaults of planned failovers.
+                    description: Default cache settings for planned failovers.
                     properties:
                       maxSyncWait:
                         default: 30s
-                        description: How long a target cache that is making progress may take, 1s to 10m.
+                        description: >-
+                          The timeout for the target cache to catch up while it is making progress, 1s to
+                          10m.
                         maxLength: 32
                         pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
                         type: string
@@ -174,7 +176,7 @@ spec:
                           rule: duration(self) >= duration('1s') && duration(self) <= duration('10m')
                       onSyncTimeout:
                         default: Proceed
-                        description: What to do when it takes longer.
+                        description: What to do when the target cache does not catch up in time.
                         enum:
                         - Proceed
                         - Fail
@@ -182,7 +184,7 @@ spec:
                     type: object
                   port:
                     default: 6379
-                    description: The client port of every site's cache that names none.
+                    description: The default client port of each site's cache.
                     format: int32
                     maximum: 65535
                     minimum: 1
@@ -191,15 +193,17 @@ spec:
               durability:
                 default: Async
                 description: |-
-                  When a client is told that its write is durable: `Async` when the primary has it, `SemiSync` when other sites have received it
-                  too, so that an emergency loses nothing that was acknowledged.
+                  When a commit is acknowledged to the client. `Async`: once the primary has it. `SemiSync`: once other sites have
+                  also received it, so that an emergency failover loses no acknowledged write.
                 enum:
                 - Async
                 - SemiSync
                 type: string
               failoverCooldown:
                 default: 5m0s
-                description: The least time between a failover and the next planned one; 0 switches it off.
+                description: >-
+                  The minimum time between a failover and the next planned failover. 0 disables
+                  the cooldown.
                 maxLength: 32
                 pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
                 type: string
@@ -208,7 +212,9 @@ spec:
                   rule: duration(self) >= duration('0s') && duration(self) <= duration('24h')
               failureThreshold:
                 default: 3
-                description: How many failed probes in a row make a site unreachable.
+                description: >-
+                  The number of consecutive failed probes after which a site is considered
+                  unreachable.
                 format: int64
                 maximum: 100
                 minimum: 1
@@ -220,11 +226,11 @@ spec:
                   maxLagAtFence: 10s
                   maxLagWait: 5m0s
                   onCooldown: Reject
-                description: The defaults of planned failovers.
+                description: Default settings for planned failovers.
                 properties:
                   drainTimeout:
                     default: 30s
-                    description: How long ending the source's application sessions may take, 1s to 10m.
+                    description: The timeout for killing application sessions on the source, 1s to 10m.
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
                     type: string
@@ -234,8 +240,8 @@ spec:
                   fenceGrace:
                     default: 2s
                     description: >-
-                      How long a fence waits for the sessions that hold it up before it ends them, 1s
-                      to 20s (X-FEN-01).
+                      How long the fence waits for blocking sessions before it kills them, 1s to 20s
+                      (X-FEN-01).
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
                     type: string
@@ -245,8 +251,8 @@ spec:
                   maxLagAtFence:
                     default: 10s
                     description: |-
-                      How far behind the target may be for the source to be fenced, 1s to 1h: one that is further behind makes the
-                      request wait in admission (X-LAG-01).
+                      The maximum replication lag of the target at which the source is fenced, 1s to 1h. While the lag is higher, the
+                      request waits in admission (X-LAG-01).
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
                     type: string
@@ -255,7 +261,7 @@ spec:
                       rule: duration(self) >= duration('1s') && duration(self) <= duration('1h')
                   maxLagWait:
                     default: 5m0s
-                    description: How long the target may take to apply the fenced set, 1s to 1h.
+                    description: The timeout for the target to apply the fenced source's GTID set, 1s to 1h.
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
                     type: string
@@ -264,7 +270,7 @@ spec:
                       rule: duration(self) >= duration('1s') && duration(self) <= duration('1h')
                   onCooldown:
                     default: Reject
-                    description: What to do with a request inside the cooldown.
+                    description: How to handle a request made during the failover cooldown.
                     enum:
                     - Reject
                     - Defer
@@ -281,7 +287,9 @@ spec:
                   rule: duration(self) >= duration('100ms') && duration(self) <= duration('1m')
               recoveryThreshold:
                 default: 2
-                description: How many probes in a row make a site writable.
+                description: >-
+                  The number of consecutive probes that must find a site writable before it is
+                  considered writable.
                 format: int64
                 maximum: 100
                 minimum: 1
@@ -289,34 +297,34 @@ spec:
               replication:
                 default:
                   maxLagSeconds: 300
-                description: How far behind a replica may be.
+                description: Limits on replication lag, data loss and commit stalls.
                 properties:
                   maxCommitStallSeconds:
                     description: |-
-                      How long commits may hang on the primary, in seconds, before an emergency failover moves the role to a site that can commit. The
-                      default is 10, and 0 only reports the problem.
+                      How long commits may hang on the primary, in seconds, before an emergency failover moves the role to a site that
+                      can commit. The default is 10, and 0 only reports the problem.
                     format: int64
                     minimum: 0
                     type: integer
                   maxDataLossSeconds:
                     description: |-
-                      The most seconds of writes that an emergency failover may lose automatically. If the best candidate is further behind the lost
-                      primary, the failover waits for `kubectl bloodraven choose`. By default there is no limit.
+                      The most seconds of writes that an emergency failover may lose automatically. If the best candidate is further
+                      behind the lost primary, the failover waits for `kubectl bloodraven choose`. By default there is no limit.
                     format: int64
                     minimum: 0
                     type: integer
                   maxLagSeconds:
                     default: 300
                     description: >-
-                      How far behind a replica may be before that is worth an alert, in seconds. It
-                      never stops a promotion.
+                      The replication lag, in seconds, above which a replica is reported as lagging.
+                      It never blocks a promotion.
                     format: int64
                     minimum: 0
                     type: integer
                   readOnlyMaxLagSeconds:
                     description: |-
-                      How far behind a replica may be to have readers sent to it, in seconds; by default as `maxLagSeconds`, and 0 wants none at
-                      all.
+                      The maximum replication lag, in seconds, at which a replica still receives read traffic. Defaults to
+                      `maxLagSeconds`. 0 allows no lag.
                     format: int64
                     minimum: 0
                     type: integer
@@ -324,13 +332,13 @@ spec:
               semiSync:
                 default:
                   waitCount: 1
-                description: "What `durability: SemiSync` asks for."
+                description: "Settings for `durability: SemiSync`."
                 properties:
                   waitCount:
                     default: 1
                     description: |-
-                      How many other sites have to have received a write before it is acknowledged. Every PrimaryCandidate and DisasterRecovery site
-                      but the primary can be one of them.
+                      The number of other sites that must receive a write before it is acknowledged. Every PrimaryCandidate and
+                      DisasterRecovery site except the primary counts.
                     format: int64
                     maximum: 15
                     minimum: 1
@@ -341,24 +349,24 @@ spec:
                   failsafe: true
                   leaseTimeout: 10s
                   peerCheckInterval: 2s
-                description: The sidecars beside the servers, and the write lease that they hold.
+                description: Settings for the sidecars and the write lease that they hold.
                 properties:
                   failsafe:
                     default: true
-                    description: >-
-                      Whether the holder may go on without the API server while every other
-                      PrimaryCandidate's sidecar promises to stay back.
+                    description: |-
+                      Whether the lease holder may stay writable without the API server, as long as the sidecar of every other
+                      PrimaryCandidate promises not to take over.
                     type: boolean
                   killOnFenceTimeout:
-                    description: >-
-                      Whether mysqld is killed when a fence is not read back in time; by default
-                      where the sidecar can see the process.
+                    description: |-
+                      Whether to kill mysqld when a fence cannot be verified in time. By default, enabled where the sidecar can see
+                      the mysqld process.
                     type: boolean
                   leaseTimeout:
                     default: 10s
                     description: |-
-                      For how long a renewal of the write lease holds, in whole seconds: 3s or more, and three times `peerCheckInterval` or
-                      more. A change never shortens what has been granted.
+                      How long the write lease lasts after each renewal, in whole seconds. Must be at least 3s and at least three
+                      times `peerCheckInterval`. A change never shortens a lease that was already granted.
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
                     type: string
@@ -367,7 +375,9 @@ spec:
                       rule: duration(self) >= duration('3s') && duration(self) <= duration('1h')
                   peerCheckInterval:
                     default: 2s
-                    description: How often the sidecar renews, and asks its peers when it cannot; 1s or more.
+                    description: >-
+                      How often the sidecar renews the lease, or contacts its peers if it cannot
+                      renew. Must be at least 1s.
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
                     type: string
@@ -381,46 +391,44 @@ spec:
                     duration(self.leaseTimeout).getSeconds() >= 3 *
                     duration(self.peerCheckInterval).getSeconds()
               sites:
-                description: >-
-                  The sites, 2 to 16, at least two of them PrimaryCandidate. A site can be added
-                  but never removed or renamed.
+                description: |-
+                  The sites of the group: 2 to 16, of which at least two have the role PrimaryCandidate. Sites can be added, but
+                  not removed or renamed.
                 items:
-                  description: One site.
+                  description: "A site: one MySQL server with its sidecar and an optional cache."
                   properties:
                     adminPort:
-                      description: >-
-                        The administrative port; the controllers use it when it is set, so that a
-                        server whose connections are exhausted still answers.
+                      description: |-
+                        The MySQL administrative port. If set, the controllers connect to it, so that they can reach a server that has
+                        run out of connections.
                       format: int32
                       maximum: 65535
                       minimum: 1
                       type: integer
                     dragonfly:
-                      description: The site's cache; a site without one has no part in the cache's moves.
+                      description: The site's cache. A site without one does not take part in cache failovers.
                       properties:
                         host:
-                          description: >-
-                            The address of the cache server, a name or an IP address; by default the MySQL
-                            server's.
+                          description: The host name or IP address of the cache server. Defaults to the site's `host`.
                           maxLength: 253
                           minLength: 1
                           type: string
                         podSelector:
                           additionalProperties:
                             type: string
-                          description: >-
-                            Labels of the cache's pods, on which the role and traffic labels are kept; by
-                            default the group's and the site's.
+                          description: |-
+                            Selects the cache's pods, on which the role and traffic labels are maintained. Defaults to the group and site
+                            labels.
                           type: object
                         port:
-                          description: The client port; by default the group's.
+                          description: The cache's client port. Defaults to `spec.dragonfly.port`.
                           format: int32
                           maximum: 65535
                           minimum: 1
                           type: integer
                       type: object
                     host:
-                      description: The address of the MySQL server, a name or an IP address.
+                      description: The host name or IP address of the MySQL server.
                       maxLength: 253
                       minLength: 1
                       type: string
@@ -428,7 +436,7 @@ spec:
                       anyOf:
                       - format: ipv4
                       - format: ipv6
-                      description: The address that the DNS record names while the site is primary.
+                      description: The IP address that the DNS record points to while this site is the primary.
                       maxLength: 45
                       type: string
                     name:
@@ -441,18 +449,18 @@ spec:
                       additionalProperties:
                         type: string
                       description: >-
-                        Labels of the site's pods, on which the role label is kept; by default the
-                        group's and the site's labels.
+                        Selects the site's pods, on which the role label is maintained. Defaults to the
+                        group and site labels.
                       type: object
                     port:
                       default: 3306
-                      description: The client port.
+                      description: The MySQL client port.
                       format: int32
                       maximum: 65535
                       minimum: 1
                       type: integer
                     role:
-                      description: What the site is for.
+                      description: The site's role in the group.
                       enum:
                       - PrimaryCandidate
                       - DisasterRecovery
@@ -461,8 +469,8 @@ spec:
                     sidecarPort:
                       default: 8443
                       description: >-
-                        Where the sidecar beside the server answers its peers and the controllers, on
-                        the site's `host`.
+                        The port on the site's `host` where the sidecar listens for its peers and the
+                        controllers.
                       format: int32
                       maximum: 65535
                       minimum: 1
@@ -471,8 +479,8 @@ spec:
                       additionalProperties:
                         type: string
                       description: |-
-                        Labels of the nodes that applications leave while the site is not the primary: those nodes then have the taint
-                        `shipstream.io/db-readonly-<group>`. Without it no node is touched; a ReadOnly site has no taints.
+                        Selects the nodes that applications must leave while this site is not the primary. Those nodes then have the
+                        taint `shipstream.io/db-readonly-<group>`. If unset, or for a ReadOnly site, no nodes are tainted.
                       type: object
                   required:
                   - host
@@ -488,20 +496,20 @@ spec:
                 x-kubernetes-validations:
                 - message: at least two sites must have the role PrimaryCandidate
                   rule: self.filter(site, site.role == 'PrimaryCandidate').size() >= 2
-                - message: a site can never be removed or renamed; make a new group instead
+                - message: a site can never be removed or renamed; create a new group instead
                   rule: oldSelf.all(old, self.exists(site, site.name == old.name))
               splitBrainPolicy:
                 default:
                   sitePriorities: []
-                description: Which site wins where the histories do not tell.
+                description: Which site is preferred when the GTID histories do not decide.
                 properties:
                   sitePriorities:
                     default: []
                     description: |-
-                      The promotable sites that are preferred, the first one most, where nothing else decides; empty prefers the order of `sites`
-                      in an emergency, and leaves a split brain without a history to a human.
+                      Promotable sites in order of preference, used when nothing else decides. If empty, an emergency failover uses
+                      the order of `sites`, and a split brain that history cannot resolve is left to an administrator.
                     items:
-                      description: A site of a group, as `spec.sites[].name` says it.
+                      description: The name of a site, from `spec.sites[].name`.
                       type: string
                     maxItems: 16
                     type: array
@@ -509,13 +517,13 @@ spec:
               writeLease:
                 default:
                   enabled: true
-                description: Whether there is a write lease at all.
+                description: Enables or disables the write lease.
                 properties:
                   enabled:
                     default: true
-                    description: >-
-                      Whether a site takes writes only while its sidecar holds the lease. Off only to
-                      show what happens without it.
+                    description: |-
+                      Whether a site accepts writes only while its sidecar holds the write lease. Disable this only to demonstrate
+                      what happens without the lease.
                     type: boolean
                 type: object
             required:
@@ -523,32 +531,34 @@ spec:
             type: object
             x-kubernetes-validations:
             - message: >-
-                semiSync.waitCount is more than there are PrimaryCandidate and DisasterRecovery
-                sites beside the primary
+                semiSync.waitCount must not exceed the number of PrimaryCandidate and
+                DisasterRecovery sites other than the primary
               rule: >-
                 self.durability != 'SemiSync' || self.sites.filter(site, site.role !=
                 'ReadOnly').size() > self.semiSync.waitCount
             - message: every PrimaryCandidate needs lbIP when dns is set
               rule: "!has(self.dns) || self.sites.all(site, site.role != 'PrimaryCandidate' || has(site.lbIP))"
           status:
-            description: What is known and what is going on.
+            description: The observed state of the group.
             properties:
               activeSite:
-                description: The unique writable promotable site; absent when there is none or more than one.
+                description: >-
+                  The only promotable site that is writable. Absent when there is none, or more
+                  than one.
                 type: string
               claim:
-                description: Who may change roles now, and how often that has changed.
+                description: "The claim: the exclusive right to change site roles, and its epoch."
                 properties:
                   epoch:
-                    description: How often the claim has been taken.
+                    description: The number of times that the claim has been taken.
                     format: int64
                     minimum: 0
                     type: integer
                   holder:
-                    description: "The holder: the run's id for a planned failover."
+                    description: The holder's identity. For a planned failover, this is the run ID.
                     type: string
                   kind:
-                    description: What can hold the claim.
+                    description: The kinds of operation that can hold the claim.
                     enum:
                     - PlannedFailover
                     - Emergency
@@ -560,21 +570,21 @@ spec:
                     - DragonflyUpgrade
                     type: string
                   renewals:
-                    description: How often it was renewed.
+                    description: The number of renewals.
                     format: int64
                     minimum: 0
                     type: integer
                   since:
-                    description: Since when.
+                    description: When the claim was taken.
                     format: date-time
                     type: string
                   site:
-                    description: "The one site that it is about, when it is about one: the target of a keyring rotation."
+                    description: "The site that the claim applies to, if it applies to only one: the target of a keyring rotation."
                     type: string
                   ttl:
                     description: |-
-                      How long it stands without a renewal; without one it stands until it is released. The status writer counts it on
-                      its own monotonic clock, from when it first saw the renewal.
+                      How long the claim lasts without a renewal. If absent, it lasts until it is released. The status writer measures
+                      this on its own monotonic clock, from when it first saw the renewal.
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
                     type: string
                 required:
@@ -590,10 +600,10 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      description: For people.
+                      description: A human-readable message.
                       type: string
                     observedGeneration:
-                      description: The generation that it was made for.
+                      description: The `metadata.generation` that the condition is based on.
                       format: int64
                       type: integer
                     reason:
@@ -613,32 +623,36 @@ spec:
                   type: object
                 type: array
               dragonfly:
-                description: What is known of the caches.
+                description: The observed state of the caches.
                 properties:
                   activeSite:
-                    description: The site whose cache leads.
+                    description: The site of the cache master.
                     type: string
                   enabled:
                     description: Whether the group has a cache.
                     type: boolean
                   formerReplicationID:
-                    description: "The history that the leading cache had before it took the role over: what others hold of it, it holds too."
+                    description: >-
+                      The master's replication ID before its promotion. The master has all data that
+                      other caches hold under this ID.
                     type: string
                   lastPromotionTarget:
-                    description: Which.
+                    description: The target site of that promotion.
                     type: string
                   lastPromotionTime:
                     description: When a cache was last promoted outside a planned failover.
                     format: date-time
                     type: string
                   masterReplicationID:
-                    description: "The history of the leading cache: one at the same address with another is not the same server (report B66)."
+                    description: |-
+                      The master's replication ID. A server at the same address with a different ID is a different server
+                      (report B66).
                     type: string
                   message:
-                    description: What exactly.
+                    description: Details about the phase.
                     type: string
                   phase:
-                    description: How the caches are as a whole.
+                    description: The overall state of the caches.
                     enum:
                     - Disabled
                     - Reconciling
@@ -648,13 +662,15 @@ spec:
                     - Promoting
                     type: string
                   promotion:
-                    description: "A promotion outside a planned failover: its intent is kept before anything is sent."
+                    description: >-
+                      The latest promotion outside a planned failover. Its intent is recorded before
+                      any command is sent.
                     properties:
                       detail:
-                        description: Why, for people.
+                        description: A human-readable reason or result.
                         type: string
                       intentTime:
-                        description: When the intent was made.
+                        description: When the intent was recorded.
                         format: date-time
                         type: string
                       method:
@@ -664,10 +680,10 @@ spec:
                         - Failover
                         type: string
                       source:
-                        description: Where the role comes from; absent when no cache had it.
+                        description: The site of the old master; absent if there was none.
                         type: string
                       state:
-                        description: "`Intended` before anything is sent, then `Succeeded` or `Failed`."
+                        description: "`Intended` before any command is sent, then `Succeeded` or `Failed`."
                         enum:
                         - Intended
                         - Applied
@@ -676,7 +692,7 @@ spec:
                         - Failed
                         type: string
                       target:
-                        description: Where it goes.
+                        description: The site being promoted.
                         type: string
                     required:
                     - intentTime
@@ -689,36 +705,34 @@ spec:
                       description: "`status.dragonfly.sites[]`."
                       properties:
                         engine:
-                          description: >-
-                            Which program a cache server is. It is told by the server, never by
-                            configuration.
+                          description: The cache engine. It is detected from the server, never configured.
                           enum:
                           - dragonfly
                           - valkey
                           - redis
                           type: string
                         linkStatus:
-                          description: "`up` or `down`."
+                          description: "The state of the replication link: `up` or `down`."
                           type: string
                         message:
-                          description: What is wrong with it.
+                          description: The problem with this cache, if any.
                           type: string
                         name:
                           description: The site.
                           type: string
                         podUID:
                           description: >-
-                            The UID of the master's pod. A master that does not answer is replaced once
-                            this pod is deleted.
+                            The UID of the master's pod. An unresponsive master is replaced once this pod
+                            is deleted.
                           type: string
                         reachable:
-                          description: Whether it answers.
+                          description: Whether the cache responds.
                           type: boolean
                         ready:
-                          description: "Whether it can serve: it leads, or could take over without loss."
+                          description: Whether the cache is the master, or could take over without data loss.
                           type: boolean
                         role:
-                          description: What its cache is.
+                          description: The role of the site's cache.
                           enum:
                           - unknown
                           - master
@@ -728,10 +742,10 @@ spec:
                           - unreachable
                           type: string
                         sourceHost:
-                          description: Whom it follows, `host:port`.
+                          description: The server that this cache replicates from, as `host:port`.
                           type: string
                         staleReason:
-                          description: Why a cache's data is not current (`status.dragonfly.sites[].staleReason`).
+                          description: Why a cache's data is stale (`status.dragonfly.sites[].staleReason`).
                           enum:
                           - Superseded
                           - Restarted
@@ -739,15 +753,15 @@ spec:
                           type: string
                         startTime:
                           description: >-
-                            When its process started, to within a few seconds. A later time reveals a
-                            restart.
+                            When the cache process started, to within a few seconds. A later time indicates
+                            a restart.
                           format: date-time
                           type: string
                         syncInProgress:
-                          description: Whether a full synchronisation is under way.
+                          description: Whether a full synchronisation is in progress.
                           type: boolean
                         version:
-                          description: Its version.
+                          description: The engine's version.
                           type: string
                       required:
                       - name
@@ -763,19 +777,19 @@ spec:
                 description: The latest emergency failover.
                 properties:
                   ackersHeard:
-                    description: >-
-                      Whose sets were known when the target was chosen, where that is enough to know
-                      every write that was ever acknowledged.
+                    description: |-
+                      The acknowledging replicas whose GTID sets were known when the target was chosen. Set only if they cover every
+                      acknowledged write.
                     properties:
                       ackers:
-                        description: How many ackers there were.
+                        description: The total number of acknowledging replicas.
                         format: int64
                         minimum: 0
                         type: integer
                       heard:
-                        description: The ackers whose sets were known.
+                        description: The acknowledging replicas whose GTID sets were known.
                         items:
-                          description: A site of a group, as `spec.sites[].name` says it.
+                          description: The name of a site, from `spec.sites[].name`.
                           type: string
                         type: array
                       waitCount:
@@ -789,27 +803,29 @@ spec:
                     - waitCount
                     type: object
                   candidates:
-                    description: What the last survey said of each site.
+                    description: The result of the latest probe of each site.
                     items:
-                      description: What a survey said of one site.
+                      description: The probe result for one site.
                       properties:
                         detail:
-                          description: What exactly.
+                          description: A human-readable explanation.
                           type: string
                         extraGtid:
-                          description: "Transactions that it has and no other site that answered: exactly which. Left out when it is very long."
+                          description: >-
+                            The transactions that this site has and no other reachable site has. Omitted
+                            when the set is very long.
                           type: string
                         extraTransactionCount:
-                          description: How many those are.
+                          description: The number of transactions that only this site has.
                           format: int64
                           minimum: 0
                           type: integer
                         name:
-                          description: The site.
+                          description: The site's name.
                           type: string
                         reason:
                           description: >-
-                            Why a site cannot be promoted in an emergency
+                            Why an emergency failover cannot promote a site
                             (`status.emergency.candidates[].reason`).
                           enum:
                           - Role
@@ -823,32 +839,32 @@ spec:
                           - LessPreferred
                           type: string
                         serverUUID:
-                          description: Its server; absent when it did not answer.
+                          description: The site's `server_uuid`. Absent if it did not respond.
                           format: uuid
                           type: string
                         sourceDelaySeconds:
-                          description: >-
-                            Its `SOURCE_DELAY` before this failover, in seconds. If the failover has to
-                            suspend the delay, it restores this value.
+                          description: |-
+                            The site's `SOURCE_DELAY` before this failover, in seconds. If the failover has to suspend the delay, it
+                            restores this value.
                           format: int64
                           minimum: 0
                           type: integer
                         transactionCount:
-                          description: How many transactions it has received or executed.
+                          description: The number of transactions that the site has received or executed.
                           format: int64
                           minimum: 0
                           type: integer
                         unappliedGtid:
                           description: |-
-                            What it had received and not applied at any look of this emergency, as far as it has not been seen to apply it since. A server
-                            that starts anew loses just this. Absent while its receiver was not seen to have heard of a source.
+                            The transactions that any probe in this failover found received but not applied, excluding those seen applied
+                            since. A server restart loses exactly these. Absent until the receiver is seen to have heard from a source.
                           type: string
                       required:
                       - name
                       type: object
                     type: array
                   cause:
-                    description: Why it began.
+                    description: The cause of the emergency failover.
                     enum:
                     - PrimaryUnreachable
                     - PrimaryGone
@@ -860,19 +876,19 @@ spec:
                     format: date-time
                     type: string
                   commitsBlocked:
-                    description: >-
-                      Whether the primary responded but its commits hung. `cause` is then that of a
-                      group without a writer.
+                    description: |-
+                      Whether the primary responded but its commits hung. `cause` is then the same as for a group with no writable
+                      site.
                     type: boolean
                   dns:
-                    description: The publication in DNS.
+                    description: The update of the DNS record.
                     properties:
                       attemptTime:
-                        description: When it was tried.
+                        description: When the update was attempted.
                         format: date-time
                         type: string
                       lastError:
-                        description: What went wrong.
+                        description: The last error.
                         type: string
                       state:
                         description: "`Applied` or `Failed`."
@@ -888,44 +904,48 @@ spec:
                     - state
                     type: object
                   epoch:
-                    description: The claim's epoch that the run took; 0 while it owns nothing.
+                    description: The epoch of the run's claim. 0 until the run takes the claim.
                     format: int64
                     minimum: 0
                     type: integer
                   gtidSet:
-                    description: "What the target has received or executed when it was chosen: all of this is applied before it is detached."
+                    description: |-
+                      The transactions that the target had received or executed when it was chosen. All of them are applied before it
+                      stops replicating.
                     type: string
                   lease:
-                    description: What became of the old primary's write lease.
+                    description: The revocation of the old primary's write lease.
                     properties:
                       duration:
                         description: |-
-                          The duration that was recorded in the lease when it was revoked, in seconds: it binds every program that waits, whatever the spec
-                          says now.
+                          The lease duration at the time of the revocation, in seconds. The wait uses this value, even if the spec has
+                          changed since.
                         format: int64
                         minimum: 0
                         type: integer
                       epoch:
                         description: >-
-                          The lease's epoch that the revocation wrote; the holder's next renewal fails
-                          against it.
+                          The lease epoch that the revocation wrote. It makes the holder's next renewal
+                          fail.
                         format: int64
                         minimum: 0
                         type: integer
                       holder:
-                        description: Who held the lease when it was revoked.
+                        description: The holder of the lease when it was revoked.
                         pattern: ^[^/]+/[0-9a-f-]{36}$
                         type: string
                       proof:
-                        description: What proves that the old writer has stopped; absent until something does.
+                        description: >-
+                          Proof that the old primary has stopped accepting writes. Absent until there is
+                          proof.
                         properties:
                           ackers:
-                            description: How many ackers there are.
+                            description: The total number of acknowledging replicas.
                             format: int64
                             minimum: 0
                             type: integer
                           kind:
-                            description: What proves it.
+                            description: The kind of proof.
                             enum:
                             - LeaseEnded
                             - LeaseReleased
@@ -934,13 +954,13 @@ spec:
                             - LeaseDisabled
                             type: string
                           serverUUID:
-                            description: The server whose fence was read.
+                            description: The server that was verified to be fenced.
                             format: uuid
                             type: string
                           stopped:
-                            description: The ackers whose receivers are stopped.
+                            description: The acknowledging replicas whose receivers are stopped.
                             items:
-                              description: A site of a group, as `spec.sites[].name` says it.
+                              description: The name of a site, from `spec.sites[].name`.
                               type: string
                             type: array
                           waitCount:
@@ -949,7 +969,7 @@ spec:
                             minimum: 0
                             type: integer
                           waited:
-                            description: How much time has passed, at least, since the lease was last renewed.
+                            description: A lower bound on the time since the lease was last renewed.
                             pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
                             type: string
                         required:
@@ -957,8 +977,8 @@ spec:
                         type: object
                       revocationTime:
                         description: >-
-                          When the revocation was seen to have committed. The wait itself is measured on
-                          a monotonic clock.
+                          When the revocation was confirmed. The wait itself is measured on a monotonic
+                          clock.
                         format: date-time
                         type: string
                     required:
@@ -967,23 +987,23 @@ spec:
                     - revocationTime
                     type: object
                   leftBehind:
-                    description: What other servers that answered have, and the target has not.
+                    description: The transactions that other reachable servers have and the target lacks.
                     type: string
                   lostGtid:
                     description: |-
-                      The transactions that the former primary or another site is known to have had, and that the promoted site lacks. Omitted when the
-                      set is very long.
+                      The transactions that the former primary or another site is known to have had, and that the promoted site lacks.
+                      Omitted when the set is very long.
                     type: string
                   lostTransactionCount:
-                    description: How many transactions that is.
+                    description: The number of lost transactions.
                     format: int64
                     minimum: 0
                     type: integer
                   message:
-                    description: One sentence for people.
+                    description: A human-readable message.
                     type: string
                   phase:
-                    description: Where the run stands.
+                    description: The current phase.
                     enum:
                     - Detected
                     - Revoking
@@ -998,15 +1018,15 @@ spec:
                     description: The target's promotion.
                     properties:
                       confirmationTime:
-                        description: When it was confirmed.
+                        description: When the promotion was confirmed.
                         format: date-time
                         type: string
                       intentTime:
-                        description: When the intent was made.
+                        description: When the intent was recorded.
                         format: date-time
                         type: string
                       state:
-                        description: "`Intended` before anything is sent, `Confirmed` once live reads prove it."
+                        description: "`Intended` before any statement is sent, `Confirmed` once the promotion is verified on the server."
                         enum:
                         - Intended
                         - Applied
@@ -1015,7 +1035,7 @@ spec:
                         - Failed
                         type: string
                       targetServerUUID:
-                        description: The server that is promoted.
+                        description: The `server_uuid` of the promoted server.
                         format: uuid
                         type: string
                       warnings:
@@ -1023,7 +1043,7 @@ spec:
                           The run's warnings, kept here so that the status writer has them for the
                           terminal record.
                         items:
-                          description: What qualifies an outcome (`result.warnings`).
+                          description: A warning attached to an outcome (`result.warnings`).
                           enum:
                           - DNSUpdateFailed
                           - DragonflySessionsLost
@@ -1044,17 +1064,19 @@ spec:
                     - targetServerUUID
                     type: object
                   relay:
-                    description: The relay log's part.
+                    description: The progress of applying the target's relay log.
                     properties:
                       completionTime:
-                        description: When everything was applied.
+                        description: When the target had applied all transactions.
                         format: date-time
                         type: string
                       fromSite:
-                        description: "The site that has more of the lost primary than the target has received: the target gets the rest from there."
+                        description: >-
+                          A site that has more of the lost primary's transactions than the target. The
+                          target fetches the rest from it.
                         type: string
                       startTime:
-                        description: When it began.
+                        description: When the target started to apply its relay log.
                         format: date-time
                         type: string
                     required:
@@ -1064,11 +1086,11 @@ spec:
                     description: How the run ended.
                     properties:
                       completionTime:
-                        description: When.
+                        description: When the run ended.
                         format: date-time
                         type: string
                       outcome:
-                        description: What the group was left in.
+                        description: The state in which the run left the group.
                         enum:
                         - Promoted
                         - NotNeeded
@@ -1076,9 +1098,9 @@ spec:
                         - SiteWritable
                         type: string
                       warnings:
-                        description: What qualifies it.
+                        description: Warnings attached to the outcome.
                         items:
-                          description: What qualifies an outcome (`result.warnings`).
+                          description: A warning attached to an outcome (`result.warnings`).
                           enum:
                           - DNSUpdateFailed
                           - DragonflySessionsLost
@@ -1098,40 +1120,40 @@ spec:
                     - outcome
                     type: object
                   revision:
-                    description: How many durable writes the run has made.
+                    description: The number of times that the run has updated this record.
                     format: int64
                     minimum: 0
                     type: integer
                   runID:
-                    description: The run's id.
+                    description: The run's ID.
                     format: uuid
                     type: string
                   sourceGtidSet:
-                    description: What that server had committed itself when it was seen last.
+                    description: The transactions that originated on the former primary, when it was last seen.
                     type: string
                   sourceServerUUID:
-                    description: Its server, as it was last seen.
+                    description: The last known `server_uuid` of the former primary.
                     format: uuid
                     type: string
                   sourceSite:
-                    description: The site that had the role; absent when it is not known.
+                    description: The former primary. Absent if it is unknown.
                     type: string
                   startTime:
-                    description: When the loss was told.
+                    description: When the loss of the primary was reported.
                     format: date-time
                     type: string
                   targetServerUUID:
-                    description: The only server that may be promoted there.
+                    description: The `server_uuid` of the target. No other server may be promoted at that site.
                     format: uuid
                     type: string
                   targetSite:
                     description: The site to promote.
                     type: string
                   waitDetail:
-                    description: What exactly is waited for.
+                    description: Details of the wait reason.
                     type: string
                   waitReason:
-                    description: Why an emergency does not go on (`status.emergency.waitReason`).
+                    description: Why an emergency failover is waiting (`status.emergency.waitReason`).
                     enum:
                     - AutomationHeld
                     - PlannedFailoverInProgress
@@ -1153,11 +1175,13 @@ spec:
                     - PromotionUnconfirmed
                     type: string
                   waitTime:
-                    description: Since when the reason is this one.
+                    description: When the current wait reason began.
                     format: date-time
                     type: string
                   withoutWriter:
-                    description: "Whether the primary answered, read-only, and no site took writes: `cause` says `PrimaryGone` then."
+                    description: >-
+                      Whether the primary responded as read-only while no site was writable. `cause`
+                      is then `PrimaryGone`.
                     type: boolean
                 required:
                 - cause
@@ -1169,21 +1193,23 @@ spec:
                 type: object
               eventSchedule:
                 description: >-
-                  The application's events of the event scheduler, and where they fire (report
+                  The application's Event Scheduler events, and the site where they run (report
                   B75).
                 properties:
                   disabled:
-                    description: Events that fired at the former primary and do not here, with the reason.
+                    description: >-
+                      Events that were enabled on the former primary but are disabled on this one,
+                      each with the reason.
                     items:
                       type: string
                     type: array
                   enabled:
-                    description: Their names, `schema.event`.
+                    description: The enabled events, as `schema.event`.
                     items:
                       type: string
                     type: array
                   site:
-                    description: The primary that they fire at.
+                    description: The primary on which the events run.
                     type: string
                 required:
                 - site
@@ -1192,7 +1218,7 @@ spec:
                 description: The last failover.
                 properties:
                   promotionGtidExecuted:
-                    description: The fenced set that the promoted site held.
+                    description: The GTID set that the promoted site had at its promotion.
                     type: string
                   target:
                     description: The promoted site.
@@ -1209,40 +1235,40 @@ spec:
                 description: The latest planned failover.
                 properties:
                   admission:
-                    description: The wait before the claim.
+                    description: The state of admission, which precedes the claim.
                     properties:
                       cacheSkipReason:
-                        description: Why the run leaves the cache where it is, as found before the fence.
+                        description: Why the run does not fail over the cache, as determined before the fence.
                         type: string
                       deadlineTime:
-                        description: When an ungranted request ends.
+                        description: When the request times out if the claim has not been granted.
                         type: string
                       deferReason:
                         description: Why a request is deferred (`admission.deferReason`).
                         type: string
                       retryTime:
-                        description: When a deferred request is tried again.
+                        description: When a deferred request is retried.
                         type: string
                       validationTime:
                         description: >-
-                          When validation first accepted the request; the annotation is removed from then
-                          on (PF-REQ-10).
+                          When the request first passed validation. From then on, the request annotation
+                          is removed (PF-REQ-10).
                         type: string
                       waitDetail:
-                        description: What exactly is waited for.
+                        description: Details of the wait reason.
                         type: string
                       waitReason:
-                        description: Why a request waits in admission (`admission.waitReason`).
+                        description: Why a request is waiting in admission (`admission.waitReason`).
                         type: string
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   claimBaseline:
                     description: >-
-                      The failover record at the time of the claim; another one later means that
-                      authority moved.
+                      The failover record when the claim was taken. If the record changes later, the
+                      run has lost its authority.
                     properties:
                       target:
-                        description: The site it promoted.
+                        description: The site that the failover promoted.
                         type: string
                       time:
                         description: When that failover was confirmed.
@@ -1253,13 +1279,13 @@ spec:
                     description: When the claim was taken.
                     type: string
                   dns:
-                    description: The publication in DNS.
+                    description: The update of the DNS record.
                     properties:
                       attemptTime:
-                        description: When it was tried.
+                        description: When the update was attempted.
                         type: string
                       lastError:
-                        description: What went wrong.
+                        description: The last error.
                         type: string
                       state:
                         description: "`Applied` or `Failed`."
@@ -1267,16 +1293,16 @@ spec:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   dragonfly:
-                    description: The cache's part.
+                    description: The cache failover.
                     properties:
                       reason:
                         description: Why a run ended (`result.reason`) or rolls back (`rollback.reason`).
                         type: string
                       sessions:
-                        description: What became of the cache's sessions.
+                        description: Whether the cached sessions survived the failover.
                         type: string
                       sourceOffset:
-                        description: The source's offset.
+                        description: The source cache's replication offset.
                         type: integer
                       sourceOffsetState:
                         description: Whether the source cache's offset could be read.
@@ -1285,16 +1311,16 @@ spec:
                         description: Whole seconds spent waiting.
                         type: integer
                       syncWaitStartTime:
-                        description: When the wait for the offset began.
+                        description: When the wait for the target cache started.
                         type: string
                       takeover:
-                        description: The takeover.
+                        description: The takeover by the target cache.
                         properties:
                           completionTime:
-                            description: When it was over.
+                            description: When the takeover ended.
                             type: string
                           intentTime:
-                            description: When the intent was made; the phase's deadline counts from here.
+                            description: When the intent was recorded. The phase's deadline is measured from this time.
                             type: string
                           method:
                             description: How a cache takes over.
@@ -1310,16 +1336,18 @@ spec:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   drain:
-                    description: The end of the source's application sessions.
+                    description: The drain of application sessions from the source.
                     properties:
                       completionTime:
-                        description: When it was over.
+                        description: When the drain ended.
                         type: string
                       remainingConnections:
-                        description: How many sessions were left; absent when that could not be read (PF-DRN-02).
+                        description: >-
+                          The number of sessions that remained. Absent if they could not be counted
+                          (PF-DRN-02).
                         type: integer
                       startTime:
-                        description: When it began; its timeout counts from here.
+                        description: When the drain started. `drainTimeout` is measured from this time.
                         type: string
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
@@ -1327,85 +1355,89 @@ spec:
                     description: The fence on the source.
                     properties:
                       applyTime:
-                        description: When the fence was proven.
+                        description: When the fence was verified.
                         type: string
                       endedSessions:
-                        description: Sessions that held the fence up past its grace and were ended for it (X-FEN-01).
+                        description: >-
+                          Sessions that were killed because they blocked the fence for longer than
+                          `fenceGrace` (X-FEN-01).
                         items:
-                          description: A session, named for people.
+                          description: A MySQL session, described for an administrator.
                           properties:
                             id:
-                              description: The connection id.
+                              description: The connection ID.
                               type: integer
                             user:
-                              description: The account's user.
+                              description: The session's user name.
                               type: string
                             what:
-                              description: What it held or did.
+                              description: The session's lock or activity.
                               type: string
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                         type: array
                       gtidSet:
                         description: |-
-                          The fenced set: what the source had executed when it was proven read-only. Kept as the server wrote it, so that
-                          a set that cannot be parsed is seen as such (`InvalidGTID`). An empty set is valid (PF-FEN-04).
+                          The fenced set: the source's `gtid_executed` once it was verified read-only. It is stored as the server returned
+                          it, so that an unparsable set is reported as `InvalidGTID`. An empty set is valid (PF-FEN-04).
                         type: string
                       intentTime:
-                        description: When the intent was made; the fence's deadline counts from here.
+                        description: When the intent was recorded. The fence's deadline is measured from this time.
                         type: string
                       sourceServerUUID:
-                        description: The server that is fenced.
+                        description: The `server_uuid` of the fenced server.
                         type: string
                       state:
-                        description: "`Intended` before anything is sent, `Applied` once it is proven."
+                        description: "`Intended` before any statement is sent, `Applied` once the fence is verified."
                         type: string
                       warnings:
-                        description: Warnings of the probes around the fence; the promotion's record takes them over.
+                        description: >-
+                          Warnings from the probes around the fence. They are copied to
+                          `promotion.warnings`.
                         items:
-                          description: What qualifies an outcome (`result.warnings`).
+                          description: A warning attached to an outcome (`result.warnings`).
                           type: string
                         type: array
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   lagWait:
-                    description: The target's catching up.
+                    description: The wait for the target to catch up.
                     properties:
                       catchUpTime:
-                        description: When the target held the fenced set.
+                        description: When the target had applied the fenced set.
                         type: string
                       startTime:
-                        description: When it began; its timeout counts from here.
+                        description: When the wait started. `maxLagWait` is measured from this time.
                         type: string
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   message:
-                    description: One sentence for people.
+                    description: A human-readable message.
                     type: string
                   phase:
-                    description: Where the run stands.
+                    description: The current phase.
                     type: string
                   promotion:
                     description: The target's promotion.
                     properties:
                       confirmationTime:
-                        description: When it was confirmed.
+                        description: When the promotion was confirmed.
                         type: string
                       intentTime:
-                        description: When the intent was made.
+                        description: When the intent was recorded.
                         type: string
                       state:
-                        description: "`Intended` before anything is sent, `Confirmed` once live reads prove it."
+                        description: "`Intended` before any statement is sent, `Confirmed` once the promotion is verified on the server."
                         type: string
                       targetServerUUID:
-                        description: The server that is promoted.
+                        description: The `server_uuid` of the promoted server.
                         type: string
                       warnings:
                         description: >-
                           The run's warnings, kept here so that the status writer has them for the
                           terminal record.
                         items:
-                          description: What qualifies an outcome (`result.warnings`).
+                          description: A warning attached to an outcome (`result.warnings`).
                           type: string
                         type: array
                     type: object
@@ -1414,97 +1446,101 @@ spec:
                     description: How the run ended.
                     properties:
                       completionTime:
-                        description: When.
+                        description: When the run ended.
                         type: string
                       outcome:
-                        description: What the group was left in.
+                        description: The state in which the run left the group.
                         type: string
                       reason:
                         description: Why a run ended (`result.reason`) or rolls back (`rollback.reason`).
                         type: string
                       warnings:
-                        description: What qualifies it.
+                        description: Warnings attached to the outcome.
                         items:
-                          description: What qualifies an outcome (`result.warnings`).
+                          description: A warning attached to an outcome (`result.warnings`).
                           type: string
                         type: array
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   revision:
-                    description: How many durable writes the run has made.
+                    description: The number of times that the run has updated this record.
                     type: integer
                   rollback:
-                    description: The way back.
+                    description: The rollback.
                     properties:
                       detail:
-                        description: Why, for people.
+                        description: A human-readable explanation.
                         type: string
                       intentTime:
-                        description: When it was decided; the rollback's deadline counts from here.
+                        description: When the rollback was decided. Its deadline is measured from this time.
                         type: string
                       reason:
-                        description: Why the run goes back.
+                        description: The reason for the rollback.
                         type: string
                       target:
                         description: >-
-                          What was found on the target and done there; absent until the promoter has been
-                          there.
+                          The target's state after the rollback. Absent until the promoter has restored
+                          the target.
                         properties:
                           replicating:
-                            description: Whether its channel runs.
+                            description: Whether replication is running on the target.
                             type: boolean
                           superReadOnly:
-                            description: Whether it reads `super_read_only=ON`.
+                            description: Whether the target has `super_read_only=ON`.
                             type: boolean
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   runID:
-                    description: The run's id.
+                    description: The run's ID.
                     type: string
                   settings:
-                    description: The values that bind this run, taken when the request was accepted (PF-SET-02).
+                    description: The settings for this run, fixed when the request was accepted (PF-SET-02).
                     properties:
                       dragonfly:
-                        description: The cache's settings; absent when the group had no cache at acceptance.
+                        description: >-
+                          The cache settings. Absent if the group had no cache when the request was
+                          accepted.
                         properties:
                           maxSyncWait:
-                            description: How long the target cache may take to reach the source's offset, 1s to 10m.
+                            description: >-
+                              The timeout for the target cache to reach the source cache's replication
+                              offset, 1s to 10m.
                             type: string
                           onSyncTimeout:
-                            description: What to do when it does not.
+                            description: What to do when the target cache does not catch up in time.
                             type: string
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                       drainTimeout:
-                        description: How long ending the source's application sessions may take, 1s to 10m.
+                        description: The timeout for killing application sessions on the source, 1s to 10m.
                         type: string
                       endBlockers:
                         description: >-
-                          Whether the run waits for nothing that the fence ends after that; left out when
-                          it does (PF-OBS-06).
+                          Whether the run starts despite blocking sessions, which the fence then kills.
+                          Omitted when false (PF-OBS-06).
                         type: boolean
                       fenceGrace:
                         description: >-
-                          How long a fence waits for the sessions that hold it up; left out when it is
-                          the default (PF-OBS-06).
+                          How long the fence waits for blocking sessions before it kills them. Omitted
+                          when it is the default (PF-OBS-06).
                         type: string
                       maxLagAtFence:
-                        description: >-
-                          How far behind the target may be for the source to be fenced; left out when it
-                          is the default (PF-OBS-06).
+                        description: |-
+                          The maximum replication lag of the target at which the source is fenced. Omitted when it is the default
+                          (PF-OBS-06).
                         type: string
                       maxLagWait:
-                        description: How long the target may take to apply the fenced set, 1s to 1h.
+                        description: The timeout for the target to apply the fenced source's GTID set, 1s to 1h.
                         type: string
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   sourceSite:
-                    description: The site to take the role from; known from the claim on.
+                    description: The primary that the run demotes. Set when the claim is taken.
                     type: string
                   startTime:
-                    description: When the request was given its id.
+                    description: When the run ID was assigned.
                     type: string
                   targetSite:
                     description: The site to promote.
@@ -1512,15 +1548,15 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               plannedFailoverDryRun:
-                description: The answer to the latest dry run (X-DRY-01).
+                description: The result of the latest dry run (X-DRY-01).
                 properties:
                   findings:
-                    description: What was found, what blocks first.
+                    description: The findings, with blocking findings first.
                     items:
-                      description: One thing that a pre-check found.
+                      description: A finding of a preflight check.
                       properties:
                         check:
-                          description: Which check found it.
+                          description: The check that produced the finding.
                           enum:
                           - Request
                           - Claim
@@ -1547,29 +1583,31 @@ spec:
                             `status.sites[].problems`.
                           type: string
                         detail:
-                          description: What was found; the same text for as long as it is the same thing.
+                          description: >-
+                            A description of the finding. The text does not change while the finding
+                            persists.
                           type: string
                         seconds:
-                          description: For how long it has been so, in seconds.
+                          description: How long the condition has lasted, in seconds.
                           format: int64
                           minimum: 0
                           type: integer
                         session:
-                          description: The connection id of the session concerned.
+                          description: The connection ID of the affected session.
                           format: int64
                           minimum: 0
                           type: integer
                         severity:
-                          description: Whether it keeps a run from starting.
+                          description: Whether the finding prevents a run from starting.
                           enum:
                           - Blocks
                           - Warns
                           type: string
                         site:
-                          description: The site concerned.
+                          description: The affected site.
                           type: string
                         user:
-                          description: That session's account.
+                          description: The user name of the affected session.
                           type: string
                       required:
                       - check
@@ -1579,23 +1617,23 @@ spec:
                     type: array
                   missingTransactions:
                     description: >-
-                      How many transactions of the source the target had not applied when both were
-                      looked at.
+                      The number of source transactions that the target had not applied when both
+                      were probed.
                     format: int64
                     minimum: 0
                     type: integer
                   request:
                     description: >-
-                      The annotation's value that this answers, exactly as it was read; of one that
-                      is too long for a request, the beginning.
+                      The annotation value that this result is for, exactly as it was read. A value
+                      that is too long is truncated.
                     type: string
                   sourceSite:
-                    description: The site that has the role, when exactly one reads writable.
+                    description: The current primary, if exactly one site is writable.
                     type: string
                   targetLagMilliseconds:
                     description: |-
-                      How far behind the target is at most, in milliseconds; absent when it did not hold within `maxLagAtFence` what the
-                      source had executed.
+                      An upper bound on the target's replication lag, in milliseconds. Absent if the target did not apply the source's
+                      transactions within `maxLagAtFence`.
                     format: int64
                     minimum: 0
                     type: integer
@@ -1603,7 +1641,7 @@ spec:
                     description: The site that would become the primary.
                     type: string
                   time:
-                    description: When the answer was complete.
+                    description: When the dry run completed.
                     format: date-time
                     type: string
                 required:
@@ -1612,20 +1650,22 @@ spec:
                 - time
                 type: object
               plannedFailoverHold:
-                description: The automation hold (PF-HLD-01).
+                description: >-
+                  The automation hold, which suspends automatic failover and repairs until it is
+                  acknowledged (PF-HLD-01).
                 properties:
                   ambiguousSites:
-                    description: Target, source and every site that the failing step classified.
+                    description: "The sites in doubt: the target, the source, and every site that the failing step classified."
                     items:
-                      description: A site of a group, as `spec.sites[].name` says it.
+                      description: The name of a site, from `spec.sites[].name`.
                       type: string
                     type: array
                   holdTime:
-                    description: Since when.
+                    description: When the hold began.
                     format: date-time
                     type: string
                   reason:
-                    description: Why.
+                    description: The reason that the run ended.
                     enum:
                     - InvalidAnnotation
                     - UnknownSite
@@ -1662,7 +1702,7 @@ spec:
                     - InternalError
                     type: string
                   runID:
-                    description: The run that ended so.
+                    description: The run that caused the hold.
                     format: uuid
                     type: string
                   sourceSite:
@@ -1680,24 +1720,24 @@ spec:
                 type: object
               reassert:
                 description: >-
-                  The latest time that a primary which was left read-only was made writable again
-                  (PF-HEA-02).
+                  The latest re-assert, which made a primary that was left read-only writable
+                  again (PF-HEA-02).
                 properties:
                   runID:
-                    description: >-
-                      The planned failover whose fence it is; absent where the failover record or the
-                      write lease names the site.
+                    description: |-
+                      The planned failover that applied the fence. Absent if the site was chosen from the failover record or the write
+                      lease.
                     format: uuid
                     type: string
                   serverUUID:
-                    description: Its server.
+                    description: The site's `server_uuid`.
                     format: uuid
                     type: string
                   site:
                     description: The site that is made writable again.
                     type: string
                   state:
-                    description: "`Intended` until the site is read back writable, then `Applied`."
+                    description: "`Intended` until the site is verified writable, then `Applied`."
                     enum:
                     - Intended
                     - Applied
@@ -1719,37 +1759,39 @@ spec:
                 description: The latest reclone of a site.
                 properties:
                   attempts:
-                    description: How often a copy was begun.
+                    description: The number of clone attempts.
                     format: int64
                     minimum: 0
                     type: integer
                   completionTime:
-                    description: When it ended.
+                    description: When the reclone ended.
                     format: date-time
                     type: string
                   discardedGtid:
                     description: >-
-                      What the site alone held, and what is thrown away with it; absent when there
-                      was nothing, or when it is too long.
+                      The errant transactions that the reclone discards. Absent if there were none,
+                      or if the GTID set is too long.
                     type: string
                   discardedTransactionCount:
-                    description: How many transactions that is.
+                    description: The number of discarded transactions.
                     format: int64
                     minimum: 0
                     type: integer
                   donor:
-                    description: The site that the data comes from; absent until one is chosen.
+                    description: The site that the data is cloned from. Absent until a donor is chosen.
                     type: string
                   leastTransactionCount:
-                    description: "How many transactions the donor had when the latest copy was begun: a site with fewer has no whole copy."
+                    description: |-
+                      The number of transactions that the donor had when the latest attempt started. A site with fewer has an
+                      incomplete clone.
                     format: int64
                     minimum: 0
                     type: integer
                   message:
-                    description: For people.
+                    description: A human-readable message.
                     type: string
                   phase:
-                    description: How far it has come.
+                    description: The current phase.
                     enum:
                     - Preparing
                     - Cloning
@@ -1758,14 +1800,14 @@ spec:
                     - Failed
                     type: string
                   serverUUID:
-                    description: Its server.
+                    description: The site's `server_uuid`.
                     format: uuid
                     type: string
                   site:
                     description: The site whose data is replaced.
                     type: string
                   startTime:
-                    description: When it was asked for.
+                    description: When the reclone was requested.
                     format: date-time
                     type: string
                 required:
@@ -1775,27 +1817,30 @@ spec:
                 - startTime
                 type: object
               semiSync:
-                description: Whose acknowledgements the primary's commits wait for.
+                description: The state of semi-synchronous replication.
                 properties:
                   ackers:
-                    description: Every site that may acknowledge.
+                    description: Every site that may acknowledge commits.
                     items:
-                      description: A site of a group, as `spec.sites[].name` says it.
+                      description: The name of a site, from `spec.sites[].name`.
                       type: string
                     type: array
                   excluded:
                     description: |-
-                      The sites that cannot acknowledge, and whose earlier acknowledgements other sites cover. An emergency failover does not wait for
-                      these. It counts every other PrimaryCandidate and DisasterRecovery site as a possible acknowledger.
+                      The sites that cannot acknowledge, and whose earlier acknowledgements other sites cover. An emergency failover
+                      does not wait for these. It counts every other PrimaryCandidate and DisasterRecovery site as a possible
+                      acknowledger.
                     items:
-                      description: A site of a group, as `spec.sites[].name` says it.
+                      description: The name of a site, from `spec.sites[].name`.
                       type: string
                     type: array
                   inForce:
-                    description: The primary whose commits were seen to wait; absent while that is not proven.
+                    description: >-
+                      The primary whose commits are verified to wait for acknowledgements. Absent
+                      until that is verified.
                     properties:
                       serverUUID:
-                        description: Its server.
+                        description: The primary's `server_uuid`.
                         format: uuid
                         type: string
                       waitCount:
@@ -1811,43 +1856,41 @@ spec:
                 - ackers
                 type: object
               sites:
-                description: What is known of each site.
+                description: The observed state of each site.
                 items:
-                  description: What is known of a site.
+                  description: The observed state of a site.
                   properties:
                     divergentGtid:
-                      description: Transactions that the primary does not have.
+                      description: "The site's errant transactions: the GTIDs that the primary does not have."
                       type: string
                     divergentTail:
                       description: |-
-                        What is known of whether clients were told that a former primary's own transactions are durable
+                        Whether a former primary's errant transactions may have been acknowledged to clients
                         (`status.sites[].divergentTail`).
                       enum:
                       - never-acknowledged
                       - acknowledged-possible
                       type: string
                     divergentTransactionCount:
-                      description: How many those are.
+                      description: The number of errant transactions.
                       format: int64
                       minimum: 0
                       type: integer
                     gtidExecuted:
-                      description: What the server has executed.
+                      description: The server's `gtid_executed`.
                       type: string
                     lastSeen:
-                      description: When it last answered.
+                      description: When the server last responded.
                       format: date-time
                       type: string
                     message:
-                      description: What went wrong at the last probe or step.
+                      description: The error from the last probe or step.
                       type: string
                     name:
-                      description: The site.
+                      description: The site's name.
                       type: string
                     problems:
-                      description: >-
-                        The problems that keep the site from doing a job in the group, each with its
-                        fix.
+                      description: Problems that prevent the site from fulfilling its role, each with a fix.
                       items:
                         description: One problem of a site.
                         properties:
@@ -1859,8 +1902,8 @@ spec:
                             type: string
                           since:
                             description: >-
-                              When it was first seen. Only set for a problem that one probe of the server
-                              cannot rule out.
+                              When the problem was first seen. Only set for a problem that one probe of the
+                              server cannot rule out.
                             format: date-time
                             type: string
                           transactionCount:
@@ -1869,7 +1912,7 @@ spec:
                             minimum: 0
                             type: integer
                           unfitFor:
-                            description: The jobs that the site cannot do because of it.
+                            description: The jobs that the problem disqualifies the site from.
                             items:
                               description: A job that a failover or a repair can give to a site.
                               enum:
@@ -1886,43 +1929,45 @@ spec:
                         type: object
                       type: array
                     recoveryState:
-                      description: >-
-                        How far the return of a former primary has come
-                        (`status.sites[].recoveryState`).
+                      description: The recovery state of a former primary (`status.sites[].recoveryState`).
                       enum:
                       - RecoveryInProgress
                       - RecoveryBlocked
                       - NeedsReclone
                       type: string
                     replicating:
-                      description: Whether both replication threads run.
+                      description: Whether both replication threads are running.
                       type: boolean
                     secondsBehindSource:
-                      description: "The replica's lag in seconds: its own estimate, or the age of the oldest transaction that it has not received, if that is more."
+                      description: |-
+                        The replica's lag in seconds: its own estimate, or the age of the oldest transaction that it has not received,
+                        if that is more.
                       format: int64
                       minimum: 0
                       type: integer
                     semiSyncProblem:
-                      description: "What keeps `spec.durability: SemiSync` from being in force at the site, and what to do about it."
+                      description: "Why `spec.durability: SemiSync` is not in effect on this site, and how to fix it."
                       type: string
                     serverUUID:
-                      description: The server that answered.
+                      description: The `server_uuid` of the server that responded.
                       format: uuid
                       type: string
                     servesReads:
-                      description: "Whether readers are sent to it: read-only, both threads running, following the primary and not too far behind (PF-TOP-05)."
+                      description: |-
+                        Whether the site receives read traffic. It must be read-only and replicating from the primary, with both threads
+                        running and its lag within the limit (PF-TOP-05).
                       type: boolean
                     sidecarCertificateEnd:
-                      description: >-
-                        When the first of the certificates ends by which the site's sidecar and the
-                        controllers know each other.
+                      description: |-
+                        The earliest expiry time of the certificates that authenticate the site's sidecar and the controllers to each
+                        other.
                       format: date-time
                       type: string
                     sidecarProblem:
-                      description: "Why the sidecar of a candidate cannot do its part: it does not answer, or says what it lacks."
+                      description: "Why a candidate's sidecar is not ready: it is unreachable, or it reports a missing prerequisite."
                       type: string
                     sourceConvergenceReason:
-                      description: Why a follower is in its convergence state.
+                      description: The reason for a replica's convergence state.
                       enum:
                       - DirectSource
                       - SourceMismatch
@@ -1935,7 +1980,7 @@ spec:
                       type: string
                     sourceConvergenceState:
                       description: >-
-                        Whether a follower replicates straight from the primary
+                        Whether a replica replicates directly from the primary
                         (`status.sites[].sourceConvergenceState`).
                       enum:
                       - Converged
@@ -1948,10 +1993,10 @@ spec:
                       minimum: 0
                       type: integer
                     sourceHost:
-                      description: Whom it replicates from, `host:port`.
+                      description: The replication source, as `host:port`.
                       type: string
                     state:
-                      description: What its server does.
+                      description: The state of the site's MySQL server.
                       enum:
                       - unknown
                       - writable
@@ -1970,27 +2015,31 @@ spec:
                   type: object
                 type: array
               topologyGeneration:
-                description: >-
-                  How often the primary role has moved. A deployment hold taken at an earlier
-                  count is revoked (PF-TOP-07).
+                description: |-
+                  The number of times that the primary has changed. Deployment holds taken at an earlier generation are revoked
+                  (PF-TOP-07).
                 format: int64
                 minimum: 0
                 type: integer
               unattributedFence:
-                description: "A fence that a run left behind and that is not its own: only an administrator lifts it (PF-HEA-01)."
+                description: |-
+                  A fence that remained after a planned failover but cannot be attributed to it. Only an administrator can lift it
+                  (PF-HEA-01).
                 properties:
                   liftTime:
-                    description: "When a site was seen to take writes again: from then on the fence is history."
+                    description: >-
+                      When a site was seen to accept writes again. From then on, this entry has no
+                      effect.
                     format: date-time
                     type: string
                   runID:
-                    description: The run.
+                    description: The run's ID.
                     format: uuid
                     type: string
                   site:
                     description: >-
-                      The fenced site; absent when the run's record does not name it, and then it may
-                      be any.
+                      The fenced site. Absent when the run record does not name it, in which case it
+                      may be any site.
                     type: string
                   time:
                     description: When the run ended.
@@ -2001,13 +2050,17 @@ spec:
                 - time
                 type: object
               unconfirmedPromotion:
-                description: The target that a run may have opened and could not confirm (PF-HEA-03).
+                description: >-
+                  A target that a planned failover may have made writable but could not confirm
+                  (PF-HEA-03).
                 properties:
                   baseline:
-                    description: The failover record that the naming holds beside.
+                    description: >-
+                      The failover record that was current at the time. This entry applies only while
+                      that record is unchanged.
                     properties:
                       target:
-                        description: The site it promoted.
+                        description: The site that the failover promoted.
                         type: string
                       time:
                         description: When that failover was confirmed.
@@ -2015,11 +2068,11 @@ spec:
                         type: string
                     type: object
                   runID:
-                    description: The run.
+                    description: The run's ID.
                     format: uuid
                     type: string
                   target:
-                    description: Its target.
+                    description: The run's target site.
                     type: string
                   time:
                     description: When the run ended.

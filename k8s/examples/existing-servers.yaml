@@ -1,11 +1,12 @@
-# A group of MySQL servers that run already, and the rights of the sidecars beside them: see k8s/existing-servers.md.
+# A group of MySQL servers that run already, and the rights of the sidecars beside them: see k8s/docs/existing-servers.md.
 apiVersion: shipstream.io/v1alpha1
 kind: MysqlFailoverGroup
 metadata:
   name: orders
 spec:
   sites:
-    # Each host, written in full, has to lead to one server, ready or not, by port 3306 and, for the sidecar, by 8443.
+    # Each host must be fully qualified and reach exactly one server, ready or not, on port 3306 and its sidecar on port
+    # 8443.
     - name: iad
       role: PrimaryCandidate
       host: mysql-orders-iad.shop.svc

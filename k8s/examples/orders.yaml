@@ -1,4 +1,4 @@
-# Two sites that can be primary and one that only keeps a copy. Every other field has its default.
+# Two sites that can become primary and one that only replicates. All other fields use their defaults.
 apiVersion: shipstream.io/v1alpha1
 kind: MysqlFailoverGroup
 metadata:

@@ -1,8 +1,8 @@
-# Puts the sidecar beside the MySQL server of a StatefulSet that is there, here `mysql-orders-iad` with the official image:
+# Adds the sidecar to an existing MySQL StatefulSet, here `mysql-orders-iad` with the official image:
 #
 #   kubectl patch statefulset mysql-orders-iad --patch-file k8s/examples/sidecar.yaml
 #
-# The pod restarts with it. k8s/existing-servers.md makes what it refers to, and says in which order the servers get one: the primary is never
+# The pod restarts with it. k8s/docs/existing-servers.md makes what it refers to, and says in which order the servers get one: the primary is never
 # restarted for it, and `super_read_only` stays out of the configuration.
 spec:
   template:
@@ -13,17 +13,17 @@ spec:
         shipstream.io/site: iad
     spec:
       serviceAccountName: bloodraven-sidecar
-      # The sidecar sees that mysqld has ended, and can end it when it does not take a fence.
+      # Lets the sidecar detect that mysqld has exited, and kill mysqld if fencing fails.
       shareProcessNamespace: true
-      # Kubernetes makes the sidecar's folder on the volume as root. By its group the sidecar may write there.
+      # Kubernetes creates the sidecar's directory on the volume as root. The group gives the sidecar write access.
       securityContext:
         fsGroup: 999
         fsGroupChangePolicy: OnRootMismatch
       initContainers:
         - name: bloodraven-sidecar
           image: bloodraven:0.1.0
-          # It starts before mysqld and ends after it, and gives the write lease back then: another site takes over at once. Before Kubernetes 1.29
-          # put this container under `containers`, without the restartPolicy.
+          # The sidecar starts before mysqld and stops after it, then releases the write lease so that another site can
+          # take over immediately. Before Kubernetes 1.29, put this container under `containers` and omit restartPolicy.
           restartPolicy: Always
           command: [/usr/bin/bloodraven-sidecar]
           env:
@@ -41,12 +41,12 @@ spec:
           ports:
             - {name: sidecar, containerPort: 8443}
             - {name: metrics, containerPort: 8080}
-          # No readiness probe: a sidecar that cannot reach the API server must not take the site out of its Services.
+          # No readiness probe: a sidecar that cannot reach the API server must not remove the site from its Services.
           livenessProbe:
             httpGet: {path: /livez, port: metrics}
             failureThreshold: 6
           securityContext:
-            # As mysqld in the official image, so that it may read the socket and end the process.
+            # The user of mysqld in the official image, so that the sidecar can use the socket and kill the process.
             runAsUser: 999
             runAsNonRoot: true
             allowPrivilegeEscalation: false
@@ -55,13 +55,13 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           volumeMounts:
             - {name: mysql-run, mountPath: /var/run/mysqld}
-            # Promises to other sites outlive the container: your volume that has the data. MySQL passes over names with a dot when it makes
-            # a new data folder.
+            # Promises made to other sites must survive a container restart, so use your data volume. MySQL ignores
+            # names that start with a dot when it initializes a data directory.
             - {name: data, mountPath: /var/lib/bloodraven, subPath: .bloodraven-sidecar}
             - {name: fence, mountPath: /etc/fence, readOnly: true}
             - {name: sidecar-certificate, mountPath: /etc/sidecar, readOnly: true}
       containers:
-        # Your own container of MySQL, by its name: its socket and process id are shared.
+        # Your MySQL container, matched by name. It shares its socket and PID file with the sidecar.
         - name: mysql
           volumeMounts:
             - name: mysql-run

@@ -1,4 +1,5 @@
-# For groups with spec.dns.rfc2136: lets the publisher read the one Secret with the key, here `orders-dns` in `default`.
+# For groups with spec.dns.rfc2136: lets the publisher read only the Secret that holds the key, here `orders-dns` in
+# `default`.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

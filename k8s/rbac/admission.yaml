@@ -1,4 +1,4 @@
-# Reads groups, removes the annotations it has dealt with, ends deployment holds that are over, tells it in Events.
+# Reads groups, removes the annotations it has handled, deletes expired deployment holds and emits Events.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -1,4 +1,4 @@
-# What a tool needs that takes the claim of a group: kubectl bloodraven claim and release. Bind it to whom you give that right.
+# Permissions for `kubectl bloodraven claim` and `release`. Bind this role to anyone who may take a group's claim.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -1,4 +1,5 @@
-# What a deployment needs that holds failovers off: kubectl bloodraven hold, unhold and stability. Bind it to whom you give that right.
+# Permissions for `kubectl bloodraven hold`, `unhold` and `stability`. Bind this role to deployment pipelines that may
+# hold off failovers.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

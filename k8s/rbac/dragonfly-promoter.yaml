@@ -1,5 +1,5 @@
-# Watches groups for their caches, reads the record before it acts, keeps the labels of the caches' pods and
-# status.dragonfly, says Events, and reads the Secrets that spec.dragonfly.auth names.
+# Watches groups with caches, reads the run record before acting, maintains the cache pods' labels and status.dragonfly,
+# emits Events, and reads the Secrets referenced in spec.dragonfly.auth.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -16,12 +16,13 @@ rules:
     verbs: [get, list, watch]
   - apiGroups: [shipstream.io]
     resources: [mysqlfailovergroups/status]
-    # The intent of a promotion is a conditioned write of the whole status.
+    # The intent to promote is recorded by a conditional update of the whole status.
     verbs: [update, patch]
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, patch]
-  # A group's cache password is in its own namespace. Where that is too much, bind a Role in each namespace instead.
+  # A group's cache password is in the group's namespace. If this rule is too broad, bind a Role in each namespace
+  # instead.
   - apiGroups: [""]
     resources: [secrets]
     verbs: [get]

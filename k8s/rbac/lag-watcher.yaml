@@ -1,4 +1,4 @@
-# Reads the record before it acts; writes nothing here.
+# Reads the run record before acting. Needs no write access.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

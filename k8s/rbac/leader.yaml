@@ -1,4 +1,4 @@
-# Which replica of a binary acts is decided by a Lease in the binaries' own namespace. Every binary but the sidecar has one.
+# Leader election uses a Lease in the controllers' namespace. Every component except the sidecar has one.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

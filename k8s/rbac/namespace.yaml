@@ -1,4 +1,4 @@
-# Where the binaries run; the groups live in namespaces of their own.
+# The controllers' namespace. Groups live in their own namespaces.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -1,4 +1,4 @@
-# Reads the record before it acts, and writes the write lease of a group right before it opens a server; nothing else here.
+# Reads the run record before acting, and writes a group's write lease just before making a server writable.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -1,4 +1,4 @@
-# Watches groups, keeps role labels on pods and the DNS record. What only some groups need is in k8s/optional.
+# Watches groups and maintains the pods' role labels and the DNS record. Optional permissions are in k8s/optional.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -16,7 +16,7 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, patch]
-  # Server-side apply of an object that does not exist yet needs create beside patch.
+  # Server-side apply needs `create` as well as `patch` if the object does not exist yet.
   - apiGroups: [externaldns.k8s.io]
     resources: [dnsendpoints]
     verbs: [get, create, patch]

@@ -1,4 +1,4 @@
-# Reads the group it stands beside, and writes the group's lease. Bind it in the groups' namespaces only.
+# The sidecar reads its group and writes the group's Lease. Bind this role only in the groups' namespaces.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -1,4 +1,4 @@
-# Watches groups, writes what it observes of their sites, and takes their claim to set right what is wrong with them.
+# Watches groups, records the observed state of their sites, and takes a group's claim to repair it.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -12,7 +12,7 @@ metadata:
 rules:
   - apiGroups: [shipstream.io]
     resources: [mysqlfailovergroups]
-    # patch: it removes the annotation that asks for a reclone, before it begins.
+    # `patch` is needed to remove the reclone annotation before starting the reclone.
     verbs: [get, list, watch, patch]
   - apiGroups: [shipstream.io]
     resources: [mysqlfailovergroups/status]

@@ -1,14 +1,16 @@
-//! The caches beside the runs: each group that has one is looked after in a task of its own, at its own pace.
+//! Runs one cache reconciler task for each group that has a cache.
 
 use std::sync::Arc;
 
 use bloodraven_controllers::common::watched_groups;
-use bloodraven_controllers::dragonfly_promoter::{PassReport, check_cache, look_after, without_cache_is_gone};
+use bloodraven_controllers::dragonfly_promoter::{
+    PassReport, check_cache, ignore_cacheless_group, run_cache_reconciler,
+};
 use bloodraven_service::Context;
 use bloodraven_types::Group;
 
+use bloodraven_runtime::{Clients, group_news};
 use bloodraven_types::group::CACHE_READY_CONDITION;
-use bloodraven_worker::{Clients, group_news};
 use futures::StreamExt;
 
 use crate::config::PromoterConfig;
@@ -36,15 +38,15 @@ pub(crate) fn describe() {
         PROMOTIONS,
         "Cache promotions outside planned failovers, by group, target site and result."
     );
-    metrics::describe_gauge!(SITE_UP, "Whether a site's cache answers, by group and site.");
+    metrics::describe_gauge!(SITE_UP, "Whether a site's cache responds, by group and site.");
 }
 
-/// Watches the groups and looks after the caches of each.
+/// Watches the groups and reconciles the caches of each.
 pub(crate) fn spawn(context: &Context<PromoterConfig>, clients: &Clients, ctx: PromoterContext, passwords: Passwords) {
-    let news = group_news(context, clients, "caches").map(without_cache_is_gone);
+    let news = group_news(context, clients, "caches").map(ignore_cacheless_group);
     answer_inquiries(context, clients, ctx.clone(), passwords.clone());
     let (cancel, tasks) = (context.cancel.clone(), context.tasks.clone());
-    let caches = watched_groups::look_after(
+    let caches = watched_groups::supervise_groups(
         news,
         |_, _| true,
         move |feed| {
@@ -54,10 +56,10 @@ pub(crate) fn spawn(context: &Context<PromoterConfig>, clients: &Clients, ctx: P
                 let passwords = passwords.clone();
                 async move { passwords.refresh(&group).await }
             };
-            let kept = look_after(ctx.clone(), feed.subscribe(), read_password, report);
+            let reconciler = run_cache_reconciler(ctx.clone(), feed.subscribe(), read_password, report);
             let (cancel, key) = (cancel.clone(), feed.latest().key.clone());
             tasks.spawn(name, async move {
-                cancel.run_until_cancelled(kept).await;
+                cancel.run_until_cancelled(reconciler).await;
                 // The exporter cannot remove a series, and the last value of a deleted group would keep its alert firing.
                 metrics::gauge!(MASTER_UP, "namespace" => key.namespace.clone(), "group" => key.name.clone())
                     .set(f64::NAN);
@@ -68,7 +70,7 @@ pub(crate) fn spawn(context: &Context<PromoterConfig>, clients: &Clients, ctx: P
     context.tasks.spawn_loop("caches", caches);
 }
 
-/// Answers whether the caches of a group can move with a planned failover.
+/// Serves requests to check whether a group's cache can move with a planned failover.
 fn answer_inquiries(context: &Context<PromoterConfig>, clients: &Clients, ctx: PromoterContext, passwords: Passwords) {
     let (connection, cancel) = (clients.connection.clone(), context.cancel.clone());
     context.tasks.spawn("cache inquiries", async move {
@@ -80,36 +82,36 @@ fn answer_inquiries(context: &Context<PromoterConfig>, clients: &Clients, ctx: P
             .await
         });
         if let Some(Err(error)) = cancel.run_until_cancelled(answering).await {
-            tracing::warn!(%error, "inquiries about caches are not answered");
+            tracing::warn!(%error, "cannot serve cache check requests");
         }
     });
 }
 
-fn report(group: &Group, tended: &PassReport) {
+fn report(group: &Group, outcome: &PassReport) {
     let (namespace, name) = (&group.key.namespace, &group.key.name);
-    // Also by zero: a counter that first appears at one shows no increase.
+    // Increment by zero too: a counter that first appears with the value 1 shows no increase.
     metrics::counter!(LOSSES, "namespace" => namespace.clone(), "group" => name.clone())
-        .increment(u64::from(tended.lost_sessions));
+        .increment(u64::from(outcome.lost_sessions));
     metrics::gauge!(MASTER_UP, "namespace" => namespace.clone(), "group" => name.clone())
-        .set(f64::from(tended.has_master));
+        .set(f64::from(outcome.has_master));
     if let Some(ready) = group.condition(CACHE_READY_CONDITION) {
         metrics::gauge!(READY, "namespace" => namespace.clone(), "group" => name.clone())
             .set(f64::from(ready.status == "True"));
     }
-    if let Some((target, result)) = &tended.promoted {
+    if let Some((target, result)) = &outcome.promoted {
         metrics::counter!(
             PROMOTIONS,
             "namespace" => group.key.namespace.clone(), "group" => group.key.to_string(),
             "target_site" => target.to_string(), "result" => result.label()
         )
         .increment(1);
-        tracing::info!(group = %group.key, site = %target, result = result.label(), "a cache promotion is over");
+        tracing::info!(group = %group.key, site = %target, result = result.label(), "cache promotion finished");
     }
-    if let Some(site) = &tended.attached {
-        tracing::info!(group = %group.key, %site, "a cache was attached");
+    if let Some(site) = &outcome.attached {
+        tracing::info!(group = %group.key, %site, "attached a cache as a replica");
     }
-    for error in &tended.errors {
-        tracing::warn!(group = %group.key, error, "the caches are not as they should be; they are looked at again");
+    for error in &outcome.errors {
+        tracing::warn!(group = %group.key, error, "cannot reconcile the caches; will retry");
     }
     for site in group.status.dragonfly.iter().flat_map(|status| &status.sites) {
         let up = if site.reachable { 1.0 } else { 0.0 };

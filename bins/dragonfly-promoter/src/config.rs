@@ -1,4 +1,4 @@
-//! What the dragonfly promoter is configured with beyond what all programs are.
+//! The configuration keys specific to the dragonfly promoter.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,31 +13,31 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct PromoterConfig {
     #[serde(flatten)]
     common: CommonConfig,
-    /// How caches are reached. Their passwords are in the Secrets that the groups name.
+    /// Cache connection settings. Passwords come from the Secrets that the groups reference.
     cache: CacheConfig,
 }
 
-/// `cache`: bounds and encryption of the connections to all caches of all groups.
+/// `cache`: timeouts and TLS for the connections to all groups' caches.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(crate) struct CacheConfig {
-    /// Bound on opening and authenticating a connection.
+    /// Timeout for opening and authenticating a connection.
     #[serde(with = "duration")]
     connect_timeout: Duration,
-    /// Bound on one command. A takeover has a timeout of its own.
+    /// Timeout for one command. A takeover has its own timeout.
     #[serde(with = "duration")]
     command_timeout: Duration,
-    /// Encryption of the connections.
+    /// TLS settings.
     tls: CacheTlsConfig,
 }
 
-/// `cache.tls`: encryption of the connections.
+/// `cache.tls`: TLS for cache connections.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(crate) struct CacheTlsConfig {
-    /// How much is asked of the server.
+    /// Whether to use TLS and verify the server.
     mode: CacheTlsMode,
-    /// Certificates (PEM) to trust. Default: those of the system.
+    /// The CA bundle (PEM). Default: the system's CAs.
     ca_file: Option<PathBuf>,
     /// The client certificate (PEM), for servers that require one.
     cert_file: Option<PathBuf>,
@@ -45,14 +45,14 @@ pub(crate) struct CacheTlsConfig {
     key_file: Option<PathBuf>,
 }
 
-/// The names are those of `mysql.tls.mode`.
+/// The values match those of `mysql.tls.mode`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum CacheTlsMode {
-    /// Plain text.
+    /// No TLS.
     #[default]
     Disabled,
-    /// Encrypted; the certificate must be signed by a trusted one and name the host.
+    /// TLS. The server's certificate must be signed by a trusted CA and match the host.
     VerifyIdentity,
 }
 
@@ -72,7 +72,7 @@ impl Default for CacheConfig {
 }
 
 impl PromoterConfig {
-    /// How the adapter reaches caches.
+    /// The cache adapter's options.
     pub(crate) fn cache_options(&self) -> CacheOptions {
         let CacheConfig {
             connect_timeout,
@@ -124,18 +124,18 @@ impl Config for PromoterConfig {
             if tls.mode == CacheTlsMode::Disabled && file.is_some() {
                 problems.add(
                     key,
-                    "is given but nothing is verified",
+                    "is set, but TLS is disabled",
                     "set cache.tls.mode = \"verify-identity\"",
                 );
             }
             if file.as_deref().is_some_and(|path| !path.is_file()) {
-                problems.add(key, "there is no such file", "give the path of a PEM file");
+                problems.add(key, "file not found", "set it to the path of a PEM file");
             }
         }
         if tls.cert_file.is_some() != tls.key_file.is_some() {
             problems.add(
                 "cache.tls.cert-file",
-                "and cache.tls.key-file belong together",
+                "and cache.tls.key-file must be set together",
                 "set both or neither",
             );
         }

@@ -1,4 +1,5 @@
-//! `bloodraven-dragonfly-promoter`: moves the cache with the database, and looks after the caches of the groups.
+//! `bloodraven-dragonfly-promoter`: moves the cache master with the MySQL primary, and manages the caches between
+//! failovers.
 
 mod caches;
 mod config;
@@ -10,9 +11,9 @@ use std::process::ExitCode;
 use bloodraven_cache::{CacheOptions, CachePasswords, RedisCache};
 use bloodraven_controllers::dragonfly_promoter::CacheContext;
 use bloodraven_kubernetes::KubernetesCaches;
+use bloodraven_runtime::{Clients, lead, serve};
 use bloodraven_service::config::Config as _;
 use bloodraven_service::{BoxError, Context, Service};
-use bloodraven_worker::{Clients, lead, serve};
 
 use crate::config::PromoterConfig;
 use crate::passwords::Passwords;
@@ -22,13 +23,13 @@ fn main() -> ExitCode {
     Service::new(
         "dragonfly-promoter",
         env!("CARGO_PKG_VERSION"),
-        "Moves the cache with the database, and looks after the caches of the groups.",
+        "Moves the cache master with the MySQL primary, and manages the caches between failovers.",
     )
     .describe(caches::describe)
     .run(|context| lead(context, start))
 }
 
-/// This replica leads: begins to serve commands and to watch caches, and returns.
+/// Starts serving commands and reconciling caches once this pod is the leader.
 async fn start(context: Context<PromoterConfig>, clients: Clients) -> Result<(), BoxError> {
     let known = CachePasswords::default();
     let labels = KubernetesCaches::new(clients.client.clone());

@@ -4,7 +4,7 @@ use bloodraven_cache::{CacheLogin, CachePasswords};
 use bloodraven_kubernetes::KubernetesCaches;
 use bloodraven_types::Group;
 
-/// Reads Secrets and keeps what the adapter logs in with.
+/// Loads the cache adapter's credentials from Secrets.
 #[derive(Clone)]
 pub(crate) struct Passwords {
     caches: KubernetesCaches,
@@ -16,7 +16,7 @@ impl Passwords {
         Self { caches, known }
     }
 
-    /// Reads the group's Secret anew. When it cannot be read, the password stays as it was: the cache refuses one that is wrong.
+    /// Reloads the group's Secret. On failure the previous password is kept; at worst, the cache rejects it.
     pub(crate) async fn refresh(&self, group: &Group) {
         match self.caches.password(group).await {
             Ok(password) => {
@@ -26,11 +26,11 @@ impl Passwords {
                     .known
                     .set(&group.key, password.map(|password| CacheLogin { username, password }))
                 {
-                    tracing::info!(group = %group.key, "the caches' password was read");
+                    tracing::info!(group = %group.key, "loaded the cache password");
                 }
             }
             Err(error) => {
-                tracing::warn!(group = %group.key, %error, "the caches are reached with the password as it was")
+                tracing::warn!(group = %group.key, %error, "cannot read the cache password; keeping the previous one")
             }
         }
     }

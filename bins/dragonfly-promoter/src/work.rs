@@ -1,4 +1,4 @@
-//! What the program does with its commands: the shipped procedures, with the group's cache password read before a run needs it.
+//! The command handler: wraps `DragonflyPromoter` and loads a group's cache password before a run needs it.
 
 use bloodraven_cache::RedisCache;
 use bloodraven_controllers::common::commands::Work;
@@ -12,14 +12,14 @@ use bloodraven_types::{Command, Fact, GroupKey, RunRef};
 
 use crate::passwords::Passwords;
 
-/// The context of this program.
+/// The cache context with the production adapters.
 pub(crate) type PromoterContext =
     CacheContext<RedisCache, KubernetesCaches, MysqlDatabase, KubernetesStore, SystemClock>;
 
-/// The procedures of this program.
+/// The promoter with the production adapters.
 type Procedures = DragonflyPromoter<RedisCache, KubernetesCaches, MysqlDatabase, KubernetesStore, SystemClock>;
 
-/// The procedures, and the passwords of the caches.
+/// The promoter and the cache passwords.
 pub(crate) struct Promoter {
     work: Procedures,
     passwords: Passwords,

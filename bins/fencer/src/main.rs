@@ -3,20 +3,20 @@
 use std::process::ExitCode;
 
 use bloodraven_controllers::fencer::Fencer;
+use bloodraven_runtime::{Clients, DatabaseConfig, lead, serve};
 use bloodraven_service::config::Config as _;
 use bloodraven_service::{BoxError, Context};
-use bloodraven_worker::{Clients, DatabaseConfig, lead, serve};
 
 fn main() -> ExitCode {
     bloodraven_service::run(
         "fencer",
         env!("CARGO_PKG_VERSION"),
-        "Fences, drains and unfences the source of a run.",
+        "Fences, drains and unfences the source of a planned failover.",
         |context| lead(context, start),
     )
 }
 
-/// This replica leads: begins to serve commands and returns.
+/// Starts serving commands when this replica becomes the leader.
 async fn start(context: Context<DatabaseConfig>, clients: Clients) -> Result<(), BoxError> {
     let ctx = clients.step_context(context.binary, &context.config.common().mysql);
     serve(&context, &clients, Fencer(ctx)).await

@@ -1,12 +1,13 @@
-//! Certificates by which the sidecars and the controllers of a group know each other.
+//! Issues the certificates with which a group's sidecars and controllers authenticate each other.
 //!
-//! What is there and valid is left alone. What our authority has not signed is never replaced: the other sites may trust another one.
+//! Valid certificates are kept. A certificate from another CA is never replaced, because the other sites may trust that
+//! CA.
 
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use bloodraven_setup::wire::{Certified, Issue, Made, Order, Outcome, Wanted};
-use bloodraven_sidecars::{certificate_end, is_signed, proves};
+use bloodraven_prerequisites::wire::{Certified, Issue, Made, Order, Outcome, Wanted};
+use bloodraven_sidecar_api::{certificate_end, verify_certificate_chain, verify_certificate_identity};
 use bloodraven_types::Timestamp;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
@@ -14,48 +15,54 @@ use rcgen::{
 use time::OffsetDateTime;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// For how long certificates are made: only another run of `prepare` renews them.
-const GOOD_FOR: Duration = DAY.saturating_mul(3650);
-/// From so long before its end on a certificate is renewed, if another one would last longer. `doctor` warns later than that.
-const RENEWED: Duration = DAY.saturating_mul(30);
-/// How much the clocks of the hosts may differ.
-const CLOCKS: Duration = Duration::from_secs(3600);
-/// The authority's name. One that is renewed keeps it and its key, so that what it has signed stays valid.
+/// The lifetime of new certificates. It is long because only another run of `prepare` renews them.
+const CERTIFICATE_LIFETIME: Duration = DAY.saturating_mul(3650);
+/// A certificate is renewed within this time of its expiry, if the new one would last longer. `doctor` starts warning
+/// later than that.
+const RENEWAL_WINDOW: Duration = DAY.saturating_mul(30);
+/// The tolerated clock skew between hosts.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(3600);
+/// The CA's common name. A renewed CA keeps its name and key, so that the certificates it signed stay valid.
 const AUTHORITY: &str = "bloodraven-sidecar-authority";
 
-/// Makes what is missing.
+/// Issues the certificates that are missing, invalid or about to expire.
 pub(crate) fn certify(order: &Order) -> anyhow::Result<Issue> {
-    let judged: Vec<Judged> = order.wanted.iter().map(|wanted| judge(order, wanted)).collect();
+    let assessed: Vec<Assessment> = order.wanted.iter().map(|wanted| assess(order, wanted)).collect();
     let renewed = renewed(order)?;
-    let is_needed = renewed.is_some() || judged.iter().any(|one| matches!(one, Judged::Stale(_)));
+    let is_needed = renewed.is_some() || assessed.iter().any(|one| matches!(one, Assessment::Stale(_)));
     if !is_needed {
         let trusted = order.authority.as_ref().map(|authority| authority.certificate.clone());
         return Ok(Issue {
             authority: None,
             trusted: trusted.unwrap_or_default(),
-            certificates: judged.into_iter().map(Judged::left).collect(),
+            certificates: assessed.into_iter().map(Assessment::into_unchanged_outcome).collect(),
         });
     }
     let made = match (&order.authority, renewed) {
-        (None, _) if judged.iter().any(|one| matches!(one, Judged::Foreign(_))) => {
+        (None, _) if assessed.iter().any(|one| matches!(one, Assessment::Foreign(_))) => {
             bail!(
-                "Secrets for certificates of the group are there, and not the authority that has signed them; name it, or delete the Secrets"
+                "certificate Secrets exist for the group, but the CA that signed them was not found; specify it with \
+                 --authority, or delete the Secrets"
             )
         }
         (None, _) => Some(Made {
-            why: "there is none".to_owned(),
-            certified: authority(order.now, &KeyPair::generate().context("making the authority's key")?)?,
+            why: "does not exist".to_owned(),
+            certified: authority(order.now, &KeyPair::generate().context("generating the CA key")?)?,
         }),
         (Some(_), renewed) => renewed,
     };
     let signer = made.as_ref().map(|made| &made.certified).or(order.authority.as_ref());
-    let signer = signer.context("there is no authority")?;
-    let certificates = order.wanted.iter().zip(judged).map(|(wanted, judged)| match judged {
-        // The authority's certificate stands beside each, and has to be the renewed one there too.
-        Judged::Sound if made.is_some() => signed(order.now, signer, wanted, "its authority was renewed"),
-        Judged::Stale(why) => signed(order.now, signer, wanted, &why),
-        other @ (Judged::Sound | Judged::Foreign(_)) => Ok(other.left()),
-    });
+    let signer = signer.context("no CA is available")?;
+    let certificates = order
+        .wanted
+        .iter()
+        .zip(assessed)
+        .map(|(wanted, assessed)| match assessed {
+            // Each Secret includes the CA certificate, so each must be reissued with the renewed one.
+            Assessment::Sound if made.is_some() => issue_certificate(order.now, signer, wanted, "its CA was renewed"),
+            Assessment::Stale(why) => issue_certificate(order.now, signer, wanted, &why),
+            other @ (Assessment::Sound | Assessment::Foreign(_)) => Ok(other.into_unchanged_outcome()),
+        });
     Ok(Issue {
         certificates: certificates.collect::<Result<_, _>>()?,
         trusted: signer.certificate.clone(),
@@ -63,18 +70,18 @@ pub(crate) fn certify(order: &Order) -> anyhow::Result<Issue> {
     })
 }
 
-/// What is there under a name.
-enum Judged {
-    /// It is valid for long enough.
+/// The state of an existing certificate.
+enum Assessment {
+    /// The certificate is valid for long enough.
     Sound,
-    /// It has to be made anew; says why.
+    /// The certificate must be reissued for this reason.
     Stale(String),
-    /// Our authority has not signed it; says what is wrong with it.
+    /// The certificate was not signed by our CA, and has this problem.
     Foreign(String),
 }
 
-impl Judged {
-    fn left(self) -> Outcome {
+impl Assessment {
+    fn into_unchanged_outcome(self) -> Outcome {
         match self {
             Self::Sound => Outcome::Sound,
             Self::Stale(why) | Self::Foreign(why) => Outcome::Left(why),
@@ -82,102 +89,106 @@ impl Judged {
     }
 }
 
-fn judge(order: &Order, wanted: &Wanted) -> Judged {
-    let Some((present, beside)) = &wanted.present else {
-        return Judged::Stale("there is none".to_owned());
+fn assess(order: &Order, wanted: &Wanted) -> Assessment {
+    let Some((present, bundled_ca)) = &wanted.present else {
+        return Assessment::Stale("does not exist".to_owned());
     };
     let end = certificate_end(&present.certificate);
-    let ends = end.filter(|end| *end <= order.now.after(RENEWED));
-    let ends = ends.map(|end| format!("it ends at {end}"));
+    let ends = end.filter(|end| *end <= order.now.after(RENEWAL_WINDOW));
+    let ends = ends.map(|end| format!("it expires at {end}"));
     let authority = order.authority.as_ref();
     if authority.is_some_and(|authority| authority.certificate == present.certificate) {
-        // It is asked for its own end, and is made anew where it comes from.
-        return ends.map_or(Judged::Sound, Judged::Foreign);
+        // This is the CA itself. Only its expiry is checked, because it is renewed at its source.
+        return ends.map_or(Assessment::Sound, Assessment::Foreign);
     }
-    // One that has ended is judged by what it was.
+    // Verify an expired certificate as of a time when it was still valid.
     let at = end.filter(|end| *end <= order.now).map_or(order.now, before);
     let foreign = |why: &str| match &ends {
-        Some(ends) => Judged::Foreign(format!("{ends}, and {why}")),
-        None => Judged::Foreign(why.to_owned()),
+        Some(ends) => Assessment::Foreign(format!("{ends}, and {why}")),
+        None => Assessment::Foreign(why.to_owned()),
     };
     let Some(authority) = authority else {
-        return foreign("its authority is not known");
+        return foreign("its CA is unknown");
     };
-    if let Err(why) = is_signed(&present.certificate, &authority.certificate, at) {
-        return foreign(&format!("the authority in use has not signed it ({why})"));
+    if let Err(why) = verify_certificate_chain(&present.certificate, &authority.certificate, at) {
+        return foreign(&format!("it is not signed by the current CA ({why})"));
     }
-    // None lasts longer than its authority.
+    // Reissuing helps only if the CA expires later, because no certificate outlives its CA.
     if let Some(ends) = ends.filter(|_| end < certificate_end(&authority.certificate)) {
-        return Judged::Stale(ends);
+        return Assessment::Stale(ends);
     }
-    let proves = |authority: &str| proves(&present.certificate, &present.key, authority, &wanted.name, at);
+    let proves =
+        |authority: &str| verify_certificate_identity(&present.certificate, &present.key, authority, &wanted.name, at);
     if let Err(why) = proves(&authority.certificate) {
-        return Judged::Stale(why);
+        return Assessment::Stale(why);
     }
-    match proves(beside) {
-        Err(why) if !beside.is_empty() => Judged::Stale(format!("by the authority beside it {why}")),
-        Ok(()) | Err(_) => Judged::Sound,
+    match proves(bundled_ca) {
+        Err(why) if !bundled_ca.is_empty() => {
+            Assessment::Stale(format!("verification against its ca.crt failed: {why}"))
+        }
+        Ok(()) | Err(_) => Assessment::Sound,
     }
 }
 
-/// A moment at which a certificate was still valid.
+/// A time shortly before the expiry `end`.
 fn before(end: Timestamp) -> Timestamp {
     Timestamp::from_unix_seconds(end.inner().as_second() - 60)
 }
 
-/// The authority anew, where it is one of ours and ends soon.
+/// Renews the CA if the plugin manages it and it expires soon.
 fn renewed(order: &Order) -> anyhow::Result<Option<Made>> {
     let Some(present) = order.authority.as_ref().filter(|_| order.is_own) else {
         return Ok(None);
     };
-    let end = certificate_end(&present.certificate).context("the authority's certificate cannot be read")?;
-    if end > order.now.after(RENEWED) {
+    let end = certificate_end(&present.certificate).context("cannot parse the CA certificate")?;
+    if end > order.now.after(RENEWAL_WINDOW) {
         return Ok(None);
     }
-    let key = KeyPair::from_pem(&present.key).context("reading the authority's key")?;
+    let key = KeyPair::from_pem(&present.key).context("parsing the CA key")?;
     Ok(Some(Made {
-        why: format!("it ends at {end}"),
+        why: format!("it expires at {end}"),
         certified: authority(order.now, &key)?,
     }))
 }
 
 fn authority(now: Timestamp, key: &KeyPair) -> anyhow::Result<Certified> {
-    let mut parameters = CertificateParams::new(Vec::<String>::new()).context("describing the authority")?;
+    let mut parameters = CertificateParams::new(Vec::<String>::new()).context("building the CA certificate")?;
     parameters.distinguished_name.push(DnType::CommonName, AUTHORITY);
     parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    valid(&mut parameters, now, now.after(GOOD_FOR))?;
-    let certificate = parameters.self_signed(key).context("signing the authority")?;
+    set_validity(&mut parameters, now, now.after(CERTIFICATE_LIFETIME))?;
+    let certificate = parameters.self_signed(key).context("signing the CA certificate")?;
     Ok(Certified {
         certificate: certificate.pem(),
         key: key.serialize_pem(),
     })
 }
 
-/// A certificate for servers and clients, for as long as its authority at most.
-fn signed(now: Timestamp, signer: &Certified, wanted: &Wanted, why: &str) -> anyhow::Result<Outcome> {
+/// Issues a server and client certificate that expires no later than its CA.
+fn issue_certificate(now: Timestamp, signer: &Certified, wanted: &Wanted, why: &str) -> anyhow::Result<Outcome> {
     let name = &wanted.name;
-    let doing = || format!("making a certificate for {name}");
-    let authority_key = KeyPair::from_pem(&signer.key).context("reading the authority's key")?;
-    let issuer = Issuer::from_ca_cert_pem(&signer.certificate, authority_key).context("reading the authority")?;
-    let end = certificate_end(&signer.certificate).context("the authority's certificate cannot be read")?;
+    let doing = || format!("issuing a certificate for {name}");
+    let authority_key = KeyPair::from_pem(&signer.key).context("parsing the CA key")?;
+    let issuer = Issuer::from_ca_cert_pem(&signer.certificate, authority_key).context("parsing the CA certificate")?;
+    let end = certificate_end(&signer.certificate).context("cannot parse the CA certificate")?;
     if end <= now {
         bail!(
-            "the authority itself has ended at {end}: renew it where it comes from, delete the Secrets with its certificates, and run this again"
+            "the CA expired at {end}; renew it at its source, delete the Secrets with its certificates, and run \
+             prepare again"
         );
     }
     let mut parameters = CertificateParams::new(vec![name.clone()]).with_context(doing)?;
     parameters.distinguished_name.push(DnType::CommonName, "bloodraven");
     parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    valid(&mut parameters, now, now.after(GOOD_FOR).min(end))?;
+    set_validity(&mut parameters, now, now.after(CERTIFICATE_LIFETIME).min(end))?;
     let key = KeyPair::generate().with_context(doing)?;
     let certified = Certified {
         certificate: parameters.signed_by(&key, &issuer).with_context(doing)?.pem(),
         key: key.serialize_pem(),
     };
-    // What would not be taken is not given out.
-    proves(&certified.certificate, &certified.key, &signer.certificate, name, now)
+    // Never return a certificate that its peers would reject.
+    verify_certificate_identity(&certified.certificate, &certified.key, &signer.certificate, name, now)
         .map_err(anyhow::Error::msg)
         .with_context(doing)?;
     Ok(Outcome::Made(Made {
@@ -186,9 +197,9 @@ fn signed(now: Timestamp, signer: &Certified, wanted: &Wanted, why: &str) -> any
     }))
 }
 
-fn valid(parameters: &mut CertificateParams, now: Timestamp, end: Timestamp) -> anyhow::Result<()> {
+fn set_validity(parameters: &mut CertificateParams, now: Timestamp, end: Timestamp) -> anyhow::Result<()> {
     let date = |moment: Timestamp| OffsetDateTime::from_unix_timestamp(moment.inner().as_second());
-    let clocks = i64::try_from(CLOCKS.as_secs())?;
+    let clocks = i64::try_from(MAX_CLOCK_SKEW.as_secs())?;
     parameters.not_before = date(now)? - time::Duration::seconds(clocks);
     parameters.not_after = date(end)?;
     Ok(())
@@ -227,7 +238,8 @@ mod tests {
         }
     }
 
-    /// The first order makes the authority and a certificate that proves its name and no other. A second finds nothing to do.
+    /// The first order creates the CA and a certificate that is valid only for its own name. A second order changes
+    /// nothing.
     #[test]
     fn what_is_missing_is_made_once() {
         let first = certify(&order(None, None, now())).unwrap();
@@ -236,8 +248,8 @@ mod tests {
             first.authority.clone().unwrap().certified,
         );
         assert_eq!(first.trusted, authority.certificate);
-        proves(&own.certificate, &own.key, &first.trusted, NAME, now()).unwrap();
-        proves(
+        verify_certificate_identity(&own.certificate, &own.key, &first.trusted, NAME, now()).unwrap();
+        verify_certificate_identity(
             &own.certificate,
             &own.key,
             &first.trusted,
@@ -254,8 +266,8 @@ mod tests {
         assert_eq!((second.authority, second.certificates), (None, vec![Outcome::Sound]));
     }
 
-    /// Before they end, certificate and authority are renewed. The authority keeps its key: a site that has the earlier files is still
-    /// understood, and understands.
+    /// The certificate and the CA are renewed before they expire. The CA keeps its key, so sites with old and new files
+    /// still trust each other.
     #[test]
     fn what_ends_soon_is_renewed() {
         let first = certify(&order(None, None, now())).unwrap();
@@ -272,12 +284,12 @@ mod tests {
         .unwrap();
         let own = &made(&renewed).certified;
         assert!(certificate_end(&own.certificate).unwrap() > later(7000), "{renewed:?}");
-        proves(&own.certificate, &own.key, &first.trusted, NAME, soon).unwrap();
-        proves(&old.certificate, &old.key, &renewed.trusted, NAME, soon).unwrap();
+        verify_certificate_identity(&own.certificate, &own.key, &first.trusted, NAME, soon).unwrap();
+        verify_certificate_identity(&old.certificate, &old.key, &renewed.trusted, NAME, soon).unwrap();
     }
 
-    /// An authority that is not ours and ends soon still signs what is missing, for as long as it lasts, and is told. What it has signed is not made
-    /// anew each time.
+    /// An external CA that expires soon is reported, and still signs missing certificates until its own expiry. They
+    /// are not reissued on every run.
     #[test]
     fn an_authority_that_ends_soon_signs_until_then() {
         let first = certify(&order(None, None, now())).unwrap();
@@ -292,20 +304,20 @@ mod tests {
             });
             certify(&order).unwrap().certificates
         };
-        let told = Outcome::Left(format!("it ends at {}", later(3650)));
+        let expiry_note = Outcome::Left(format!("it expires at {}", later(3650)));
         let first = ask(None);
         let [Outcome::Made(made), ends] = first.as_slice() else {
-            panic!("nothing was made")
+            panic!("no certificate was issued")
         };
         assert_eq!(
             (certificate_end(&made.certified.certificate), ends),
-            (Some(later(3650)), &told)
+            (Some(later(3650)), &expiry_note)
         );
         let again = ask(Some((made.certified.clone(), authority.certificate.clone())));
-        assert_eq!(again, [Outcome::Sound, told]);
+        assert_eq!(again, [Outcome::Sound, expiry_note]);
     }
 
-    /// What another authority has signed is left alone, also where ours is not known: no second authority is made beside it.
+    /// A certificate from another CA is kept. If the CA is unknown, no second CA is created.
     #[test]
     fn what_another_authority_has_signed_is_left_alone() {
         let other = certify(&order(None, None, now())).unwrap();
@@ -322,11 +334,11 @@ mod tests {
             present: None,
         });
         let refused = certify(&two).unwrap_err();
-        assert!(refused.to_string().contains("name it"), "{refused}");
+        assert!(refused.to_string().contains("specify it"), "{refused}");
     }
 
-    /// Whatever our authority has not signed is left, also where nothing stands beside it or nothing is in it. What it has signed is sound without
-    /// the authority beside it, which may come from elsewhere.
+    /// A certificate that our CA did not sign is kept, even if it is empty or has no `ca.crt`. One that our CA signed
+    /// is valid without `ca.crt`, which may come from elsewhere.
     #[test]
     fn only_what_our_authority_has_signed_is_made_anew() {
         let first = certify(&order(None, None, now())).unwrap();
@@ -351,7 +363,7 @@ mod tests {
         }
     }
 
-    /// A certificate whose name or key is wrong is made anew.
+    /// A certificate with the wrong name or key is reissued.
     #[test]
     fn what_proves_nothing_is_made_anew() {
         let first = certify(&order(None, None, now())).unwrap();

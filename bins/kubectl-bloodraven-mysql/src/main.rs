@@ -1,7 +1,8 @@
-//! kubectl-bloodraven-mysql: the MySQL client of `kubectl bloodraven prepare` and `doctor`, which start it. It signs certificates for `prepare` too.
+//! kubectl-bloodraven-mysql: the MySQL client that `kubectl bloodraven prepare` and `doctor` start. It also signs
+//! certificates for `prepare`.
 //!
-//! It reads a question from each line of its standard input and writes the answer into a line of its standard output. It ends with its
-//! input, and its sessions with it. What to ask and to do is decided by the plugin alone.
+//! It reads one request per line from stdin and writes one response per line to stdout. It closes its sessions and
+//! exits at the end of its input. The plugin makes all decisions.
 
 mod certificates;
 
@@ -13,15 +14,15 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bloodraven_mysql::{Administrator, AdministratorError, ClientTls, MysqlOptions};
 use bloodraven_ports::{Password, ServerAddress};
-use bloodraven_setup::wire::{Encryption, PROTOCOL, Reply, Request, Target};
+use bloodraven_prerequisites::wire::{Encryption, PROTOCOL, Reply, Request, Target};
 use bloodraven_types::tls::TlsMode;
 use tokio::runtime::Runtime;
 
-/// How long a login may take.
-const CONNECT: Duration = Duration::from_secs(10);
+/// The timeout for connecting and authenticating.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn main() -> ExitCode {
-    // After a panic a release build would abort, and leave a core file with passwords and keys.
+    // Exit instead of aborting on a panic. A release build would otherwise dump core, including passwords and keys.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);
@@ -29,7 +30,8 @@ fn main() -> ExitCode {
     }));
     if std::env::args_os().len() > 1 || std::io::stdin().is_terminal() {
         eprintln!(
-            "this is a part of the kubectl plugin; use: kubectl bloodraven prepare GROUP, or kubectl bloodraven doctor GROUP"
+            "this binary is internal to the kubectl plugin; run kubectl bloodraven prepare GROUP or kubectl \
+             bloodraven doctor GROUP"
         );
         return ExitCode::from(64);
     }
@@ -43,34 +45,33 @@ fn main() -> ExitCode {
     }
 }
 
-/// One question at a time: the plugin waits for each answer.
+/// Handles requests one at a time, because the plugin waits for each response.
 fn serve(runtime: &Runtime) -> anyhow::Result<()> {
     let mut answers = std::io::stdout().lock();
     writeln!(answers, "{PROTOCOL}")?;
     let mut sessions = BTreeMap::new();
     for line in std::io::stdin().lock().lines() {
-        // The error of a line that cannot be read may quote it, and there may be a password in it.
-        let question: Request =
-            serde_json::from_str(&line?).map_err(|_| anyhow::anyhow!("a question cannot be read"))?;
-        let answer = runtime.block_on(answer(&mut sessions, question));
+        // Drop the parse error, because it may quote the line, which may contain a password.
+        let request: Request = serde_json::from_str(&line?).map_err(|_| anyhow::anyhow!("cannot parse a request"))?;
+        let answer = runtime.block_on(answer(&mut sessions, request));
         writeln!(answers, "{}", serde_json::to_string(&answer)?)?;
         answers.flush()?;
     }
     Ok(())
 }
 
-async fn answer(sessions: &mut BTreeMap<String, Administrator>, question: Request) -> Reply {
-    match question {
+async fn answer(sessions: &mut BTreeMap<String, Administrator>, request: Request) -> Reply {
+    match request {
         Request::Connect { session, login } => match connect(&session, login).await {
             Ok(opened) => {
                 sessions.insert(session, opened);
                 Reply::Done(Vec::new())
             }
-            Err(error) => failed(error),
+            Err(error) => error_reply(error),
         },
         Request::Ask { session, text } => match sessions.get_mut(&session) {
-            Some(open) => open.ask(&text.0).await.map_or_else(failed, Reply::Done),
-            None => Reply::Silent("there is no session with it".to_owned()),
+            Some(open) => open.ask(&text.0).await.map_or_else(error_reply, Reply::Done),
+            None => Reply::Silent("no open session with this server".to_owned()),
         },
         Request::Close { session } => {
             if let Some(open) = sessions.remove(&session) {
@@ -87,7 +88,7 @@ async fn answer(sessions: &mut BTreeMap<String, Administrator>, question: Reques
 async fn connect(session: &str, login: Target) -> Result<Administrator, AdministratorError> {
     let password = Password::from(login.password);
     let mut options = MysqlOptions::new(login.user.clone(), password.clone(), login.user, password);
-    options.connect_timeout = CONNECT;
+    options.connect_timeout = CONNECT_TIMEOUT;
     options.program_name = "kubectl-bloodraven".to_owned();
     options.tls = match login.encryption {
         Encryption::Disabled => ClientTls::new(TlsMode::Disabled, None),
@@ -102,7 +103,7 @@ async fn connect(session: &str, login: Target) -> Result<Administrator, Administ
     Administrator::connect(&options, &address, Some(&login.certificate_host)).await
 }
 
-fn failed(error: AdministratorError) -> Reply {
+fn error_reply(error: AdministratorError) -> Reply {
     match error {
         AdministratorError::Refused { code, detail } => Reply::Refused { code, detail },
         AdministratorError::Silent(detail) => Reply::Silent(detail),

@@ -1,4 +1,5 @@
-//! What is said of a group that is not there: it was misspelled, is in another namespace, or was deleted while its servers go on.
+//! The error message for a missing group, which may be misspelled, in another namespace, or deleted while its servers
+//! still run.
 
 use std::time::Duration;
 
@@ -9,27 +10,27 @@ use kube::api::ListParams;
 use crate::api::Server;
 use crate::clock;
 
-/// A write lease that was renewed since is held by a sidecar that runs.
-const FRESH: Duration = Duration::from_secs(60);
-/// How many names are listed.
-const NAMES: usize = 10;
+/// A write lease that was renewed within this time is held by a running sidecar.
+const MAX_LEASE_AGE: Duration = Duration::from_secs(60);
+/// The maximum number of group names in the message.
+const MAX_LISTED_NAMES: usize = 10;
 
 impl Server {
-    /// Says so, with the way on.
+    /// Builds the message for a missing group, with a hint at the likely cause.
     pub(crate) async fn absent(&self, name: &str) -> String {
-        let missing = format!("there is no group {name} in namespace {}", self.namespace());
+        let missing = format!("group {name} not found in namespace {}", self.namespace());
         if let Ok(Some(lease)) = self.lease(&format!("mysql-{name}-writer")).await
             && is_held(&lease, clock::now())
         {
             return format!(
-                "{missing}, and the sidecars of its servers run: it was deleted. Nothing fails over, and writes stop once the server or the sidecar of \
-                 the primary restarts. Apply it again"
+                "{missing}, but its sidecars are running, so it was deleted. Failover is unavailable, and writes stop \
+                 if the primary's server or sidecar restarts. Apply it again"
             );
         }
         match self.groups().list_metadata(&ListParams::default()).await {
             Ok(found) => format!(
                 "{missing}; {}",
-                others(found.items.into_iter().filter_map(|group| group.metadata.name))
+                describe_other_groups(found.items.into_iter().filter_map(|group| group.metadata.name))
             ),
             Err(_) => missing,
         }
@@ -39,20 +40,19 @@ impl Server {
 fn is_held(lease: &Lease, now: Timestamp) -> bool {
     let Some(spec) = &lease.spec else { return false };
     let renewed = spec.renew_time.as_ref().map(|time| Timestamp::new(time.0));
-    let is_fresh = renewed.is_some_and(|renewed| now.since(renewed) < FRESH);
+    let is_fresh = renewed.is_some_and(|renewed| now.since(renewed) < MAX_LEASE_AGE);
     is_fresh && spec.holder_identity.as_ref().is_some_and(|holder| !holder.is_empty())
 }
 
-fn others(names: impl Iterator<Item = String>) -> String {
+fn describe_other_groups(names: impl Iterator<Item = String>) -> String {
     let mut names: Vec<String> = names.collect();
-    let more = names.len().saturating_sub(NAMES);
-    names.truncate(NAMES);
+    let more = names.len().saturating_sub(MAX_LISTED_NAMES);
+    names.truncate(MAX_LISTED_NAMES);
     match (names.is_empty(), more) {
-        (true, _) => {
-            "there is none at all; kubectl bloodraven status --all-namespaces lists those elsewhere".to_owned()
-        }
-        (false, 0) => format!("there is {}", names.join(", ")),
-        (false, more) => format!("there is {} and {more} more", names.join(", ")),
+        (true, _) => "the namespace has no groups; to list all groups, run: kubectl bloodraven status --all-namespaces"
+            .to_owned(),
+        (false, 0) => format!("available groups: {}", names.join(", ")),
+        (false, more) => format!("available groups: {} and {more} more", names.join(", ")),
     }
 }
 
@@ -79,7 +79,7 @@ mod tests {
         json!({ "apiVersion": "meta.k8s.io/v1", "kind": "PartialObjectMetadataList", "metadata": {}, "items": items })
     }
 
-    /// An administrator who names a missing group is told what to do, and whether it was deleted beside running sidecars.
+    /// The message for a missing group gives a next step, and detects a deleted group whose sidecars still run.
     #[tokio::test]
     async fn the_way_on_is_told() {
         let long_ago = Timestamp::from_unix_seconds(0);
@@ -87,10 +87,10 @@ mod tests {
             (
                 "misspelled",
                 vec![(GROUPS, groups(&["order", "web"]))],
-                "; there is order, web",
+                "; available groups: order, web",
             ),
             ("another namespace", vec![(GROUPS, groups(&[]))], "--all-namespaces"),
-            ("no rights", vec![(GROUPS, refusal(403))], "in namespace default"),
+            ("no permission", vec![(GROUPS, refusal(403))], "in namespace default"),
             (
                 "deleted",
                 vec![(LEASE, lease(clock::now())), (GROUPS, groups(&[]))],
@@ -99,7 +99,7 @@ mod tests {
             (
                 "deleted long ago",
                 vec![(LEASE, lease(long_ago)), (GROUPS, groups(&["web"]))],
-                "; there is web",
+                "; available groups: web",
             ),
         ];
         for (name, answers, expected) in cases {

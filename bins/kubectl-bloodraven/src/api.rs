@@ -1,4 +1,4 @@
-//! The API server: groups as they are stored, conditioned changes of annotations, one group's versions as they come.
+//! The Kubernetes API client: reads and watches groups, and updates annotations conditionally.
 
 use anyhow::{Context, anyhow, bail};
 use bloodraven_crd::{MysqlFailoverGroup, StoredGroup};
@@ -14,38 +14,38 @@ use crate::args::Cluster;
 use crate::kubeconfig::configuration;
 use crate::render::Seen;
 
-/// A client and the namespace it was told.
+/// An API client and the selected namespace.
 #[derive(Clone)]
 pub(crate) struct Server {
     client: Client,
     namespace: String,
-    /// Where the API server is.
+    /// The URL of the API server.
     address: String,
 }
 
-/// What became of a conditioned change.
+/// The result of a conditional write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Written {
-    /// It was made.
+    /// The write succeeded.
     Done,
     /// Another writer changed the object first, and nothing was written.
     Changed,
 }
 
-/// An Event, with the version of its object: a repeated Event has a new one.
+/// An Event with its resource version, which changes each time the Event repeats.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NewestEvent {
     version: String,
-    /// When it was last seen.
+    /// When the Event was last observed.
     pub(crate) time: Option<Timestamp>,
-    /// Its reason.
+    /// The Event's reason.
     pub(crate) reason: String,
-    /// What it says.
+    /// The Event's message.
     pub(crate) message: String,
 }
 
 impl Server {
-    /// Connects as the kubeconfig says.
+    /// Creates a client from the kubeconfig.
     pub(crate) async fn connect(cluster: &Cluster) -> anyhow::Result<Self> {
         let config = configuration(cluster).await?;
         let namespace = cluster
@@ -53,14 +53,14 @@ impl Server {
             .clone()
             .unwrap_or_else(|| config.default_namespace.clone());
         let address = config.cluster_url.to_string();
-        let client = Client::try_from(config).context("making a client")?;
+        let client = Client::try_from(config).context("creating the API client")?;
         Ok(Self {
             address: address.trim_end_matches('/').to_owned(),
             ..Self::new(client, namespace)
         })
     }
 
-    /// With a client that is there.
+    /// Wraps an existing client.
     pub(crate) const fn new(client: Client, namespace: String) -> Self {
         Self {
             client,
@@ -69,21 +69,21 @@ impl Server {
         }
     }
 
-    /// Where the API server is, for messages.
+    /// The URL of the API server, for error messages.
     pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
-    /// The namespace that is meant.
+    /// The selected namespace.
     pub(crate) fn namespace(&self) -> &str {
         &self.namespace
     }
 
-    /// One group as it is stored; nothing when there is none.
+    /// Fetches a group as raw JSON. `None` if it does not exist.
     pub(crate) async fn stored(&self, name: &str) -> anyhow::Result<Option<Value>> {
         let is_outside = |c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '.';
         if name.is_empty() || name.contains(is_outside) {
-            bail!("no group can be called {name:?}: a name has a-z, 0-9, - and .");
+            bail!("invalid group name {name:?}: only a-z, 0-9, - and . are allowed");
         }
         let object = self
             .groups()
@@ -91,11 +91,11 @@ impl Server {
             .await
             .with_context(|| format!("reading group {name}"))?;
         object
-            .map(|object| serde_json::to_value(object).context("reading the answer"))
+            .map(|object| serde_json::to_value(object).context("parsing the response"))
             .transpose()
     }
 
-    /// All groups of the namespace, or of all of them.
+    /// Lists the groups in the selected namespace, or in all namespaces, as raw JSON.
     pub(crate) async fn all_stored(&self, all_namespaces: bool) -> anyhow::Result<Vec<Value>> {
         let api = if all_namespaces {
             Api::all_with(self.client.clone(), &resource())
@@ -107,12 +107,12 @@ impl Server {
         let value = |mut object: DynamicObject| {
             // The server leaves the type out of the items of a list.
             object.types = object.types.or_else(|| singular(&types));
-            serde_json::to_value(object).context("reading the answer")
+            serde_json::to_value(object).context("parsing the response")
         };
         found.items.into_iter().map(value).collect()
     }
 
-    /// One group; an error when there is none.
+    /// Fetches a group. Fails if it does not exist.
     pub(crate) async fn group(&self, name: &str) -> anyhow::Result<Group> {
         let stored = self.stored(name).await?;
         match stored {
@@ -121,7 +121,8 @@ impl Server {
         }
     }
 
-    /// Sets an annotation, or removes it without a value, provided that the object is still the version that was read.
+    /// Sets an annotation, or removes it if `value` is `None`, provided that the object has not changed since it was
+    /// read.
     pub(crate) async fn annotate(&self, group: &Group, key: &str, value: Option<&str>) -> anyhow::Result<Written> {
         let patch = json!({ "metadata": {
             "uid": group.uid,
@@ -143,7 +144,7 @@ impl Server {
         }
     }
 
-    /// Each version of one group from now on; nothing once it is deleted. A lost connection is made again.
+    /// Watches one group. Yields each new version, and `None` when it is deleted. Reconnects automatically.
     pub(crate) fn versions(&self, name: &str) -> impl Stream<Item = anyhow::Result<Option<Group>>> + use<> {
         let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
         let groups: Api<StoredGroup> = Api::namespaced(self.client.clone(), &self.namespace);
@@ -153,7 +154,7 @@ impl Server {
                 Ok(watcher::Event::Apply(object) | watcher::Event::InitApply(object)) => object,
                 Ok(watcher::Event::Delete(_)) => return Some(Ok(None)),
                 Ok(watcher::Event::Init | watcher::Event::InitDone) => return None,
-                // The backoff tries again; only a refusal will not get better by itself.
+                // Other errors are retried with backoff. A 403 is returned because retrying would not help.
                 Err(watcher::Error::InitialListFailed(kube::Error::Api(status))) if status.code == 403 => {
                     return Some(Err(anyhow!("the API server refused the watch: {}", status.message)));
                 }
@@ -198,13 +199,13 @@ impl Server {
         self.client.clone()
     }
 
-    /// The groups of the namespace that is meant.
+    /// The API for groups in the selected namespace.
     pub(crate) fn groups(&self) -> Api<DynamicObject> {
         Api::namespaced_with(self.client.clone(), &self.namespace, &resource())
     }
 }
 
-/// The namespace that is meant, for verbs that need no API server.
+/// The selected namespace, for subcommands that do not need the API server.
 pub(crate) async fn namespace(cluster: &Cluster) -> String {
     if let Some(namespace) = &cluster.namespace {
         return namespace.clone();
@@ -213,7 +214,7 @@ pub(crate) async fn namespace(cluster: &Cluster) -> String {
     configured.unwrap_or_else(|_| "default".to_owned())
 }
 
-/// A stored object as the renderer wants it.
+/// Parses a stored object for rendering.
 pub(crate) fn seen(stored: Value) -> anyhow::Result<Seen> {
     let created = stored.pointer("/metadata/creationTimestamp").and_then(Value::as_str);
     let created = created.and_then(|text| text.parse::<Timestamp>().ok());

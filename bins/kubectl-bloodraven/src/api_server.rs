@@ -1,4 +1,4 @@
-//! An API server for tests, which gives the answers that it was told.
+//! A mock API server for tests that returns canned responses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::api::Server;
 
-/// Answers by method and path, as `GET /api/v1/…`.
+/// Responses keyed by method and path, such as `GET /api/v1/…`.
 type Answers = BTreeMap<String, Value>;
 
-/// Starts one, and gives a client of it. It has nothing but these answers.
+/// Starts a mock server and returns a client for it. Any other request gets a 404.
 pub(crate) async fn api_server(answers: Vec<(&str, Value)>) -> Server {
     let answers = answers.into_iter().map(|(asked, answer)| (asked.to_owned(), answer));
     let answers: Arc<Answers> = Arc::new(answers.collect());
@@ -28,13 +28,13 @@ pub(crate) async fn api_server(answers: Vec<(&str, Value)>) -> Server {
     Server::new(Client::try_from(config).unwrap(), "default".to_owned())
 }
 
-/// The answer of an API server that refuses with this code.
+/// An API server error response with this status code.
 pub(crate) fn refusal(code: u16) -> Value {
     let reason = if code == 403 { "Forbidden" } else { "NotFound" };
     json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "message": "refused", "reason": reason, "code": code })
 }
 
-/// Answers one request and ends the connection.
+/// Serves one request and closes the connection.
 async fn serve(mut connection: TcpStream, answers: Arc<Answers>) {
     let asked = request(&mut connection).await.unwrap();
     let answer = answers.get(&asked).cloned().unwrap_or_else(|| refusal(404));
@@ -47,7 +47,7 @@ async fn serve(mut connection: TcpStream, answers: Arc<Answers>) {
     connection.write_all(format!("{head}{body}").as_bytes()).await.unwrap();
 }
 
-/// Reads a request to its end: its method and its path.
+/// Reads a whole request and returns its method and path.
 async fn request(connection: &mut TcpStream) -> std::io::Result<String> {
     let mut reader = BufReader::new(connection);
     let (mut first, mut length) = (String::new(), 0_usize);

@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line arguments. The doc comments in this module are the `--help` text.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use clap::{ArgGroup, Args, Parser, Subcommand, ValueEnum};
 
 use crate::servers::args::{Doctor, Prepare};
 
-/// Shows and asks for planned failovers of MySQL failover groups.
+/// Inspect and operate MySQL failover groups.
 #[derive(Debug, Parser)]
 #[command(name = "kubectl-bloodraven", bin_name = "kubectl bloodraven", version)]
 pub(crate) struct Arguments {
@@ -20,153 +20,158 @@ pub(crate) struct Arguments {
     pub(crate) verb: Verb,
 }
 
-/// Which API server and namespace.
+/// Selects the API server and the namespace.
 #[derive(Debug, Args)]
 pub(crate) struct Cluster {
-    /// Kubeconfig file. Default: $KUBECONFIG, else ~/.kube/config.
+    /// Path to the kubeconfig file. Default: $KUBECONFIG, or ~/.kube/config.
     #[arg(long, global = true)]
     pub(crate) kubeconfig: Option<PathBuf>,
-    /// Context in the kubeconfig file.
+    /// Name of the kubeconfig context to use.
     #[arg(long, global = true)]
     pub(crate) context: Option<String>,
-    /// Namespace. Default: the context's.
+    /// Namespace of the group. Default: the namespace of the context.
     #[arg(long, short, global = true, value_parser = namespace)]
     pub(crate) namespace: Option<String>,
 }
 
-/// What to do.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Shows one group in detail, or all groups in a list.
+    /// Show one group in detail, or list all groups.
     Status(Status),
-    /// Asks for a planned failover: the site becomes the primary.
+    /// Request a planned failover that makes a site the primary.
     ///
-    /// Exit codes: 0 succeeded or already active (without --wait: asked for), 1 not started, 2 rolled back, 3 source left
-    /// fenced, 4 promoted but unconfirmed, 5 manual recovery required, 6 deferred or still running at the timeout or at Ctrl-C,
-    /// 64 wrong usage, 69 the API server did not answer or refused.
+    /// Exit codes: 0 succeeded or already active (without --wait: requested), 1 not started, 2 rolled back, 3 source
+    /// left fenced, 4 promoted but unconfirmed, 5 manual recovery required, 6 deferred or still running at the timeout
+    /// or at Ctrl-C, 64 usage error, 69 API server unreachable or request refused.
     Promote(Promote),
-    /// Withdraws a request for a planned failover that has not begun.
+    /// Cancel a planned failover that has not started.
     ///
-    /// Exit codes: 0 withdrawn, 1 nothing is to be withdrawn, 64 wrong usage, 69 the API server did not answer or refused.
+    /// Exit codes: 0 canceled, 1 nothing to cancel, 64 usage error, 69 API server unreachable or request refused.
     Cancel(Cancel),
-    /// Says why a failover waits, is deferred, was refused or is held, and what to do next.
+    /// Explain why a failover is waiting, deferred, refused or held, and what to do next.
     Explain(Explain),
-    /// Lists the runs that the bus knows of a group, or tells the story of one, a line for each message.
+    /// List a group's runs that are recorded on the bus, or show the messages of one run.
     Runs(Runs),
-    /// Acknowledges the automation hold after the sites were put in order by hand.
+    /// Acknowledge the automation hold after you have repaired the sites manually.
     AckPlannedFailoverHold(AckHold),
-    /// Chooses the site that an emergency promotes, where any choice loses something and the emergency waits for a human.
+    /// Choose the site to promote when an emergency failover is waiting because every choice risks data loss.
     ///
-    /// Says first what would be lost. Exit codes: 0 chosen, 1 the loss is not accepted or nothing is to be chosen, 64 wrong usage,
-    /// 69 the API server did not answer or refused.
+    /// Without --accept-loss, only prints the data that would be lost. Exit codes: 0 chosen, 1 loss not accepted or no
+    /// choice needed, 64 usage error, 69 API server unreachable or request refused.
     Choose(Choose),
-    /// Throws the data of a site away and replaces it by a copy of another site's.
+    /// Discard the data of a site and replace it with a clone of another site.
     ///
-    /// For a former primary that holds transactions which the primary does not, and for a site that lacks what the primary has purged.
-    /// Never for the primary. Exit codes: 0 asked for or under way, 1 refused, 64 wrong usage, 69 the API server did not answer or
-    /// refused.
+    /// Use it for a former primary with errant transactions, or for a replica that needs transactions that the primary
+    /// has purged. The primary cannot be recloned. Exit codes: 0 requested or in progress, 1 refused, 64 usage error,
+    /// 69 API server unreachable or request refused.
     Reclone(Reclone),
-    /// Pause a site, to work on it by hand.
+    /// Pause a site for manual maintenance.
     ///
-    /// A paused site is not repaired, promoted, read from or counted as an acknowledger. It is still fenced if it is writable, and the other
-    /// sites still fail over. Exit codes: 0 paused, 1 refused, 64 wrong usage, 69 the API server did not answer or refused.
+    /// A paused site is not repaired, promoted, read from or counted as an acknowledger. It is still fenced if it is
+    /// writable, and the other sites still fail over. Exit codes: 0 paused, 1 refused, 64 usage error, 69 API server
+    /// unreachable or request refused.
     Pause(OneSite),
 
     /// Return a paused site to service.
     ///
-    /// Exit codes: 0 resumed or not paused, 1 unknown site, 64 wrong usage, 69 the API server did not answer or refused.
+    /// Exit codes: 0 resumed or not paused, 1 unknown site, 64 usage error, 69 API server unreachable or request
+    /// refused.
     Resume(OneSite),
 
     /// Accept the data of a site that may differ from the primary's, instead of recloning it.
     ///
-    /// Use it after you have removed a replication filter or reset GTIDs, and compared the data. Exit codes: 0 accepted, 1 nothing to accept,
-    /// 64 wrong usage, 69 the API server did not answer or refused.
+    /// Use it after you have removed a replication filter or reset GTIDs, and compared the data. Exit codes: 0
+    /// accepted, 1 nothing to accept, 64 usage error, 69 API server unreachable or request refused.
     AcceptData(OneSite),
 
-    /// Takes the group's claim for an update, a restore or another work on its sites, or renews it.
+    /// Acquire or renew the group's claim for an update, a restore or other maintenance.
     ///
-    /// While it is held no planned failover starts, and nothing else takes the claim. Exit codes: 0 claimed or renewed, 1
-    /// another owner holds it or a deployment is under way, 64 wrong usage, 69 the API server did not answer or refused.
+    /// While the claim is held, no planned failover starts and no other owner can acquire it. Exit codes: 0 claimed or
+    /// renewed, 1 held by another owner or a deployment is in progress, 64 usage error, 69 API server unreachable or
+    /// request refused.
     Claim(Claim),
-    /// Releases the claim that the same owner took for the same kind of work.
+    /// Release a claim. The owner and the kind must match those of the claim.
     Release(Release),
-    /// Holds planned failovers, updates and restores off while a deployment is under way, or renews the hold.
+    /// Block planned failovers, updates and restores during a deployment, or renew the hold.
     ///
-    /// It stands until it is ended or was not renewed within --ttl; emergency failover never waits for it, and any change of
-    /// the primary revokes it. Exit codes: 0 held or renewed, 1 the group is not stable or another owner's hold stands, 64
-    /// wrong usage, 69 the API server did not answer or refused.
+    /// The hold lasts until it is released, or expires if it is not renewed within --ttl. It never delays an emergency
+    /// failover, and any change of primary revokes it. Exit codes: 0 held or renewed, 1 group not stable or held by
+    /// another owner, 64 usage error, 69 API server unreachable or request refused.
     Hold(Hold),
-    /// Ends the hold that the same owner took.
+    /// Release a deployment hold. The owner must match that of the hold.
     Unhold(HoldName),
-    /// Says whether a deployment may begin (exit code 0) or not (1) and why, and which holds stand.
+    /// Report whether a deployment may start (exit code 0) or not (1) and why, and list the active holds.
     Stability(Stability),
-    /// Shows what the group's MySQL servers lack for a failover, and does it after a confirmation: accounts, plugins, settings, GTIDs,
-    /// replication, and the guard once sidecars run.
+    /// Configure the group's MySQL servers for failover: accounts, plugins, settings, GTIDs, replication and, once the
+    /// sidecars run, the guard.
     ///
-    /// Writes go on meanwhile. Run it again after the sidecars and controllers were started, and with each release: what is there is left
-    /// alone. Exit codes: 0 everything that it can do is done, 1 nothing was done or something is left for you, 64 wrong usage, 69 the API
-    /// server or a MySQL server did not answer or refused.
+    /// Prints the plan and asks for confirmation. Writes are not interrupted. Run it again after starting the sidecars
+    /// and controllers, and after each upgrade; it skips steps that are already done. Exit codes: 0 all automatic steps
+    /// done, 1 nothing done or manual steps remain, 64 usage error, 69 API server or MySQL server unreachable, or
+    /// request refused.
     Prepare(Prepare),
-    /// Checks everything that a failover leans on, and names for each finding what mends it.
+    /// Check failover prerequisites and suggest a fix for each problem.
     ///
-    /// Exit codes: 0 nothing but notes, 1 warnings, 2 errors, 64 wrong usage, 69 the API server did not answer or refused.
+    /// Exit codes: 0 no errors or warnings, 1 warnings, 2 errors, 64 usage error, 69 API server unreachable or request
+    /// refused.
     Doctor(Doctor),
 }
 
 /// `status`.
 #[derive(Debug, Args)]
 pub(crate) struct Status {
-    /// The group. Default: all of them, as a list.
+    /// Name of the group. Default: list all groups.
     pub(crate) group: Option<String>,
-    /// The groups of all namespaces.
+    /// List the groups in all namespaces.
     #[arg(long, short = 'A', conflicts_with = "group")]
     pub(crate) all_namespaces: bool,
-    /// Format.
+    /// Output format.
     #[arg(long, short, value_enum, default_value = "table")]
     pub(crate) output: Output,
 }
 
-/// A format.
+/// An output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
-    /// Columns for people.
+    /// Human-readable table.
     Table,
-    /// More columns.
+    /// Table with additional columns.
     Wide,
-    /// The objects as JSON.
+    /// JSON.
     Json,
-    /// The objects as YAML.
+    /// YAML.
     Yaml,
 }
 
 /// `promote`.
 #[derive(Debug, Args)]
 pub(crate) struct Promote {
-    /// The group.
+    /// Name of the group.
     pub(crate) group: String,
-    /// The site that is to become the primary.
+    /// Site to promote.
     pub(crate) site: String,
-    /// How long the target may take to apply what the source has executed, 1s to 1h. Default: the group's.
+    /// Maximum time for the target to catch up with the source, 1s to 1h. Default: the group's setting.
     #[arg(long, value_name = "DURATION")]
     pub(crate) max_lag_wait: Option<String>,
-    /// Refuses unless this site is active when the request is admitted.
+    /// Refuse the request unless this site is active at admission.
     #[arg(long, value_name = "SITE")]
     pub(crate) expect: Option<String>,
-    /// Does not wait for statements, locks and commits that would hold the fence up: the fence ends them after
-    /// spec.plannedFailover.fenceGrace. Also for a run that waits already.
+    /// Do not wait for statements, locks and commits that would block the fence; kill them after
+    /// spec.plannedFailover.fenceGrace. Also applies to a run that is already waiting.
     #[arg(long)]
     pub(crate) end_blockers: bool,
-    /// Asks every gate live and prints what would block, by session, lock and lag; nothing is claimed and nothing changed.
-    /// Exit code 0 when a run would start, 1 when something blocks it.
+    /// Run every check against the live servers and print the sessions, locks and lag that would block the failover.
+    /// Takes no claim and changes nothing. Exit codes: 0 ready to fail over, 1 blocked.
     #[arg(long, conflicts_with = "wait")]
     pub(crate) dry_run: bool,
-    /// Format of a dry run's answer.
+    /// Output format of the dry run.
     #[arg(long, short, value_enum, default_value = "table", requires = "dry_run")]
     pub(crate) output: Output,
-    /// Follows the run to its end.
+    /// Wait for the run to complete, and print its progress.
     #[arg(long)]
     pub(crate) wait: bool,
-    /// How long to follow it.
+    /// Maximum time to wait.
     #[arg(long, value_parser = duration, default_value = "10m")]
     pub(crate) timeout: Duration,
 }
@@ -174,18 +179,18 @@ pub(crate) struct Promote {
 /// `cancel`.
 #[derive(Debug, Args)]
 pub(crate) struct Cancel {
-    /// The group.
+    /// Name of the group.
     pub(crate) group: String,
 }
 
 /// `choose`.
 #[derive(Debug, Args)]
 pub(crate) struct Choose {
-    /// The group.
+    /// Name of the group.
     pub(crate) group: String,
-    /// The site that is to become the primary.
+    /// Site to promote.
     pub(crate) site: String,
-    /// Accepts the loss that the same command names without this.
+    /// Accept the data loss that the command prints without this flag.
     #[arg(long)]
     pub(crate) accept_loss: bool,
 }
@@ -193,28 +198,28 @@ pub(crate) struct Choose {
 /// `pause`, `resume` and `accept-data`.
 #[derive(Debug, Args)]
 pub(crate) struct OneSite {
-    /// The group.
+    /// Name of the group.
     pub(crate) group: String,
-    /// The site.
+    /// Name of the site.
     pub(crate) site: String,
 }
 
 /// `explain`.
 #[derive(Debug, Args)]
 pub(crate) struct Explain {
-    /// The group.
+    /// Name of the group.
     pub(crate) group: String,
 }
 
 /// `runs`.
 #[derive(Debug, Args)]
 pub(crate) struct Runs {
-    /// The group.
+    /// Name of the group.
     pub(crate) group: String,
-    /// The run, or the beginning of its id, or `latest`. Default: all of them, as a list.
+    /// Run ID, a prefix of it, or `latest`. Default: list all runs.
     #[arg(value_name = "RUN-ID")]
     pub(crate) run_id: Option<String>,
-    /// A server of the bus, like nats://user:password@nats-0.nats:4222; repeat it for each.
+    /// URL of a bus server, such as nats://user:password@nats-0.nats:4222. Repeat for each server.
     #[arg(
         long,
         env = "BLOODRAVEN_BUS_URL",
@@ -223,7 +228,7 @@ pub(crate) struct Runs {
         hide_env_values = true
     )]
     pub(crate) bus: Vec<String>,
-    /// Certificates (PEM) to trust for tls:// servers.
+    /// CA certificates (PEM) for tls:// servers.
     #[arg(long, value_name = "FILE")]
     pub(crate) bus_ca_file: Option<PathBuf>,
 }
@@ -231,7 +236,7 @@ pub(crate) struct Runs {
 /// `ack-planned-failover-hold`.
 #[derive(Debug, Args)]
 pub(crate) struct AckHold {
-    /// The group.
+    /// Name of the group.
     pub(crate) group: String,
 }
 
@@ -239,14 +244,15 @@ pub(crate) struct AckHold {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("consent").required(true).args(["gtid_prefix", "cold"])))]
 pub(crate) struct Reclone {
-    /// The group.
+    /// Name of the group.
     pub(crate) group: String,
-    /// The site whose data is replaced.
+    /// Site whose data is replaced.
     pub(crate) site: String,
-    /// The first 8 or more characters of the site's `divergentGtid`: the transactions that only it holds, which are lost.
+    /// The first 8 or more characters of the site's `divergentGtid`. Confirms that these errant transactions are
+    /// discarded.
     #[arg(long, value_name = "PREFIX")]
     pub(crate) gtid_prefix: Option<String>,
-    /// The site holds nothing of its own, so nothing is lost.
+    /// Confirm that the site has no errant transactions, so no data is lost.
     #[arg(long)]
     pub(crate) cold: bool,
 }
@@ -254,18 +260,18 @@ pub(crate) struct Reclone {
 /// `claim`.
 #[derive(Debug, Args)]
 pub(crate) struct Claim {
-    /// The group.
+    /// Name of the group.
     pub(crate) group: String,
-    /// What it is for.
+    /// Purpose of the claim.
     #[arg(long, value_enum)]
     pub(crate) kind: Kind,
-    /// Who takes it: only the same owner renews and releases it.
+    /// Owner of the claim. Only the same owner can renew or release it.
     #[arg(long, env = "USER", hide_env_values = true)]
     pub(crate) owner: String,
-    /// The site whose keyring is rotated, for keyring-rotation.
+    /// Site whose keyring is rotated (keyring-rotation only).
     #[arg(long)]
     pub(crate) site: Option<String>,
-    /// How long it stands without a renewal. Default: until it is released.
+    /// Time after which the claim expires unless it is renewed. Default: no expiry.
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub(crate) ttl: Option<Duration>,
 }
@@ -273,17 +279,17 @@ pub(crate) struct Claim {
 /// `release`.
 #[derive(Debug, Args)]
 pub(crate) struct Release {
-    /// The group.
+    /// Name of the group.
     pub(crate) group: String,
-    /// What it was for.
+    /// Purpose for which the claim was acquired.
     #[arg(long, value_enum)]
     pub(crate) kind: Kind,
-    /// Who took it.
+    /// Owner of the claim.
     #[arg(long, env = "USER", hide_env_values = true)]
     pub(crate) owner: String,
 }
 
-/// What a claim is for.
+/// The purpose of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
     /// An ordered update.
@@ -294,15 +300,15 @@ pub(crate) enum Kind {
     Bootstrap,
     /// A keyring rotation.
     KeyringRotation,
-    /// The recovery of a follower.
+    /// The recovery of a replica.
     Recovery,
     /// A cache snapshot upgrade.
     DragonflyUpgrade,
 }
 
 impl Kind {
-    /// The kind on the record.
-    pub(crate) const fn of_record(self) -> ClaimKind {
+    /// Converts to the kind that is stored in the group's status.
+    pub(crate) const fn to_claim_kind(self) -> ClaimKind {
         match self {
             Self::Update => ClaimKind::Update,
             Self::Restore => ClaimKind::Restore,
@@ -313,7 +319,7 @@ impl Kind {
         }
     }
 
-    /// The word on the command line.
+    /// The value of `--kind` that selects this kind.
     pub(crate) fn as_argument(self) -> String {
         self.to_possible_value()
             .map(|word| word.get_name().to_owned())
@@ -326,23 +332,23 @@ impl Kind {
 pub(crate) struct Hold {
     #[command(flatten)]
     pub(crate) name: HoldName,
-    /// How long it stands unless it is renewed, 5s to 2m.
+    /// Time after which the hold expires unless it is renewed, 5s to 2m.
     #[arg(long, value_parser = config_duration, default_value = "60s", value_name = "DURATION")]
     pub(crate) ttl: ConfigDuration,
 }
 
-/// Which hold.
+/// Identifies a deployment hold.
 #[derive(Debug, Args)]
 pub(crate) struct HoldName {
-    /// The group.
+    /// Name of the group.
     pub(crate) group: String,
-    /// What is being done, like deploy.
+    /// Name of the operation, such as deploy.
     #[arg(long)]
     pub(crate) operation: String,
-    /// To what, like the name of a release.
+    /// Subject of the operation, such as the name of a release.
     #[arg(long)]
     pub(crate) instance: String,
-    /// Who holds it: only the same owner renews and ends it.
+    /// Owner of the hold. Only the same owner can renew or release it.
     #[arg(long, env = "USER", hide_env_values = true)]
     pub(crate) owner: String,
 }
@@ -350,9 +356,9 @@ pub(crate) struct HoldName {
 /// `stability`.
 #[derive(Debug, Args)]
 pub(crate) struct Stability {
-    /// The group.
+    /// Name of the group.
     pub(crate) group: String,
-    /// Format.
+    /// Output format.
     #[arg(long, short, value_enum, default_value = "table")]
     pub(crate) output: Output,
 }

@@ -1,4 +1,4 @@
-//! `cancel`: withdraws a request that has not begun.
+//! `cancel`: cancels a planned failover that has not started.
 
 use bloodraven_types::annotation::{CANCEL, PLANNED_FAILOVER};
 use bloodraven_types::{Group, Phase, RunId};
@@ -7,19 +7,19 @@ use crate::api::{Server, Written};
 use crate::args::Cancel;
 use crate::exit;
 
-/// How often the annotation is removed, when another writer changes the group in between.
+/// The maximum number of attempts when concurrent updates of the group cause conflicts.
 const ATTEMPTS: u32 = 10;
 
-/// How a request is withdrawn.
+/// How to cancel a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Withdrawal<'a> {
-    /// By removing the annotation that asks for it.
+    /// Remove the request annotation, which has this value.
     Request(&'a str),
-    /// By naming the run: the annotation is gone since the request was accepted.
+    /// Cancel by run ID, because the annotation was removed when the request was accepted.
     Run(RunId),
 }
 
-/// Withdraws it.
+/// Runs `cancel` and returns the exit code.
 pub(crate) async fn run(server: &Server, options: &Cancel) -> anyhow::Result<u8> {
     for _ in 0..ATTEMPTS {
         let group = server.group(&options.group).await?;
@@ -39,29 +39,30 @@ pub(crate) async fn run(server: &Server, options: &Cancel) -> anyhow::Result<u8>
             }
         };
         if written == Written::Done {
-            println!("withdrew {what} from {}", group.key);
+            println!("canceled {what} for {}", group.key);
             return Ok(exit::SUCCESS);
         }
     }
-    eprintln!("the group kept changing; nothing was withdrawn");
+    eprintln!("not canceled: the group kept changing; try again");
     Ok(exit::UNAVAILABLE)
 }
 
-/// The request that waits, or why there is none to withdraw.
+/// Determines how to cancel the waiting request, or why there is none to cancel.
 pub(crate) fn withdrawable(group: &Group) -> Result<Withdrawal<'_>, String> {
     let name = &group.key.name;
     match group.run().filter(|run| !run.phase.is_terminal()) {
-        // Its end is what the missing annotation asks for.
+        // A deferred run is canceled by removing its annotation.
         Some(run) if run.phase == Phase::Deferred => {}
         Some(run) if run.phase == Phase::Admitting => return Ok(Withdrawal::Run(run.run_id)),
         Some(run) => {
             return Err(format!(
-                "run {} to {} has begun (phase {}) and goes on; follow it with: kubectl bloodraven status {name}",
+                "run {} to {} has started (phase {}) and cannot be canceled; follow it with: kubectl bloodraven \
+                 status {name}",
                 run.run_id, run.target_site, run.phase
             ));
         }
         None => {}
     }
     let asked = group.annotation(PLANNED_FAILOVER).map(Withdrawal::Request);
-    asked.ok_or_else(|| format!("no planned failover of {} is asked for", group.key))
+    asked.ok_or_else(|| format!("no planned failover is pending for {}", group.key))
 }

@@ -1,59 +1,59 @@
-//! `choose`: names the site that an emergency promotes, where it cannot promote any without a loss and therefore waits.
+//! `choose`: selects the site to promote when an emergency failover is waiting because every choice risks data loss.
 
 use bloodraven_types::annotation::EMERGENCY_CHOICE;
 use bloodraven_types::emergency::CandidateStatus;
-use bloodraven_types::words::{EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
+use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
 use bloodraven_types::{EmergencyFailover, Group, RunId, SiteName};
 
 use crate::api::{Server, Written};
 use crate::args::Choose;
 use crate::exit;
 
-/// How often the choice is tried, when another writer changes the group in between.
+/// The maximum number of attempts when concurrent updates of the group cause conflicts.
 const ATTEMPTS: u32 = 10;
 
-/// A choice that makes sense now.
+/// A choice that is valid for the current emergency failover.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Choice {
-    /// The emergency that it is for; a later one asks again.
+    /// The emergency failover that the choice applies to. A later one needs a new choice.
     pub(crate) run_id: RunId,
-    /// What the group loses by it.
+    /// A description of the data that would be lost.
     pub(crate) loss: String,
 }
 
-/// Writes the choice once its loss is accepted.
+/// Runs `choose`. Writes the annotation only if `--accept-loss` is given.
 pub(crate) async fn run(server: &Server, options: &Choose) -> anyhow::Result<u8> {
     let site = SiteName::new(&options.site);
     for _ in 0..ATTEMPTS {
         let group = server.group(&options.group).await?;
         let name = &group.key.name;
-        let choice = match judge(&group, &site) {
+        let choice = match validate_choice(&group, &site) {
             Ok(choice) => choice,
             Err(problem) => {
-                eprintln!("nothing was chosen: {problem}");
+                eprintln!("no site was chosen: {problem}");
                 return Ok(exit::NOT_STARTED);
             }
         };
         if !options.accept_loss {
             eprintln!("promoting {site} loses {}", choice.loss);
-            eprintln!("to accept that: kubectl bloodraven choose {name} {site} --accept-loss");
+            eprintln!("to accept the loss, run: kubectl bloodraven choose {name} {site} --accept-loss");
             return Ok(exit::NOT_STARTED);
         }
         let value = format!("{}:site={site}", choice.run_id);
         if server.annotate(&group, EMERGENCY_CHOICE, Some(&value)).await? == Written::Done {
-            println!("{site} is chosen, without {}", choice.loss);
+            println!("chose {site}; accepted loss: {}", choice.loss);
             println!("follow it with: kubectl bloodraven status {name}");
             return Ok(exit::SUCCESS);
         }
     }
-    eprintln!("the group kept changing; nothing was chosen");
+    eprintln!("no site was chosen: the group kept changing; try again");
     Ok(exit::UNAVAILABLE)
 }
 
-/// Whether the latest emergency waits for an administrator to choose this site, and what that would cost.
-pub(crate) fn judge(group: &Group, site: &SiteName) -> Result<Choice, String> {
+/// Checks that the current emergency failover can be unblocked by choosing `site`, and describes the data loss.
+pub(crate) fn validate_choice(group: &Group, site: &SiteName) -> Result<Choice, String> {
     let run = group.status.emergency.as_deref().filter(|run| !run.phase.is_terminal());
-    let run = run.ok_or_else(|| format!("{} has no emergency now", group.key))?;
+    let run = run.ok_or_else(|| format!("{} has no emergency failover in progress", group.key))?;
     match group.site(site).map(|site| site.role) {
         Some(SiteRole::PrimaryCandidate) => {}
         Some(role @ (SiteRole::DisasterRecovery | SiteRole::ReadOnly)) => {
@@ -63,37 +63,38 @@ pub(crate) fn judge(group: &Group, site: &SiteName) -> Result<Choice, String> {
     }
     let loss = match run.wait_reason {
         Some(EmergencyWaitReason::AckersSilent) => {
-            let known = alone(run, site);
-            let detail = run.wait_detail.as_deref().unwrap_or("some sites are silent");
+            let known = describe_loss(run, site);
+            let detail = run.wait_detail.as_deref().unwrap_or("some sites are unreachable");
             let known = if known.is_empty() {
                 known
             } else {
                 format!("{known}; and ")
             };
-            format!("{known}whatever only silent sites have ({detail})")
+            format!("{known}any transactions that only unreachable sites have ({detail})")
         }
         Some(
             EmergencyWaitReason::IncomparableCandidates
             | EmergencyWaitReason::ConsentMissing
             | EmergencyWaitReason::RelayNotApplied
             | EmergencyWaitReason::InvalidGTID,
-        ) => alone(run, site),
+        ) => describe_loss(run, site),
         Some(EmergencyWaitReason::LeaseUnreachable) => {
-"whatever only the former primary has. Without a write Lease, confirm only if every unreachable server is stopped or has its sidecar \
-             and guard".to_owned()
+"any transactions that only the former primary has. Without a write Lease, confirm only if every unreachable server \
+ is stopped or has its sidecar and guard".to_owned()
 }
-// The target applies what it has received, which may take an hour.
-None if run.phase == EmergencyPhase::DrainingRelay => alone(run, site),
+// The target is applying its relay log, which may take an hour.
+None if run.phase == EmergencyPhase::DrainingRelay => describe_loss(run, site),
         Some(reason) => {
             return Err(format!(
-                "the emergency waits for {reason}, which no choice ends; see: kubectl bloodraven explain {}",
+                "the emergency failover is waiting ({reason}), and choosing a site does not resolve that; see: \
+                 kubectl bloodraven explain {}",
                 group.key.name
             ));
         }
-        None => return Err("the emergency does not wait for an administrator".to_owned()),
+        None => return Err("the emergency failover is not waiting for an administrator".to_owned()),
     };
     let loss = if loss.is_empty() {
-        "nothing that is known".to_owned()
+        "no known transactions".to_owned()
     } else {
         loss
     };
@@ -103,8 +104,8 @@ None if run.phase == EmergencyPhase::DrainingRelay => alone(run, site),
     })
 }
 
-/// What each other site alone has, and what the chosen one is known to lack.
-fn alone(run: &EmergencyFailover, chosen: &SiteName) -> String {
+/// Describes the transactions that only other sites have, and those that the chosen site is known to lack.
+fn describe_loss(run: &EmergencyFailover, chosen: &SiteName) -> String {
     let others = run.candidates.iter().filter(|other| other.name != *chosen);
     let stale = run
         .wait_detail
@@ -121,23 +122,28 @@ fn alone(run: &EmergencyFailover, chosen: &SiteName) -> String {
     let ahead = ahead.map(|most| {
         let count = counts(&most.name) - counts(chosen);
         format!(
-            "{count} transactions that {} and others have, where these cannot be had",
+            "{count} transactions that {} and others have, if they cannot be fetched",
             most.name
         )
     });
     let losses: Vec<String> = lacks
-        .filter_map(|candidate| Some(format!("what {chosen} lacks: {}", candidate.detail.as_ref()?)))
-        .chain(others.filter_map(extra))
+        .filter_map(|candidate| {
+            Some(format!(
+                "the transactions that {chosen} lacks: {}",
+                candidate.detail.as_ref()?
+            ))
+        })
+        .chain(others.filter_map(describe_extra_transactions))
         .chain(ahead)
         .collect();
-    // No site that responds has what a stale candidate lacks, so only the wait's detail names it.
+    // No reachable site has the transactions that a stale candidate lacks, so only the wait detail describes them.
     match stale.filter(|_| losses.is_empty()) {
-        Some(detail) => format!("what the failover waits for ({detail})"),
+        Some(detail) => format!("the transactions that the failover is waiting for ({detail})"),
         None => losses.join("; "),
     }
 }
 
-fn extra(site: &CandidateStatus) -> Option<String> {
+fn describe_extra_transactions(site: &CandidateStatus) -> Option<String> {
     let count = site.extra_transaction_count?;
     let set = site.extra_gtid.as_ref().map(|set| format!(" ({set})"));
     Some(format!(
@@ -164,21 +170,22 @@ mod tests {
         Fixture::idle().status("emergency", emergency).group()
     }
 
-    /// A choice names exactly what is lost by it, and is for the emergency that waits. spec: PF-TOP-01. report: B11
+    /// A choice describes its exact data loss and applies to the waiting emergency failover.
+    /// spec: PF-TOP-01. report: B11
     #[test]
     fn a_choice_names_its_loss() {
-        let chosen = judge(&waits("IncomparableCandidates"), &"pdx".into()).unwrap();
+        let chosen = validate_choice(&waits("IncomparableCandidates"), &"pdx".into()).unwrap();
         assert_eq!(chosen.run_id, RUN.parse().unwrap());
         assert_eq!(chosen.loss, "3 transactions that only iad has (a:1-3)");
-        let unknown = judge(&waits("AckersSilent"), &"pdx".into()).unwrap();
+        let unknown = validate_choice(&waits("AckersSilent"), &"pdx".into()).unwrap();
         assert!(
-            unknown.loss.contains("only silent sites have (ord is silent)"),
+            unknown.loss.contains("only unreachable sites have (ord is silent)"),
             "{}",
             unknown.loss
         );
     }
 
-    /// What an outdated site is known to lack is named before it is chosen, though no other site answers that has it. report: B14
+    /// The transactions that a stale site lacks are reported even if no reachable site has them. report: B14
     #[test]
     fn an_outdated_site_names_what_it_lacks() {
         let mut group = waits("IncomparableCandidates");
@@ -186,14 +193,14 @@ mod tests {
         run.candidates.remove(0);
         run.candidates[0].reason = Some(Unpromotable::Recloning);
         run.candidates[0].detail = Some("it lacks 812 transactions".to_owned());
-        let chosen = judge(&group, &"pdx".into()).unwrap();
+        let chosen = validate_choice(&group, &"pdx".into()).unwrap();
         assert!(chosen.loss.contains("it lacks 812 transactions"), "{}", chosen.loss);
     }
 
-    /// Nothing is written where a choice makes no sense, and why is said.
+    /// An invalid choice is refused with a reason.
     #[test]
     fn a_choice_without_a_question_is_refused() {
-        let problem = |group: &Group, site: &str| judge(group, &site.into()).unwrap_err();
+        let problem = |group: &Group, site: &str| validate_choice(group, &site.into()).unwrap_err();
         assert!(problem(&Fixture::idle().group(), "pdx").contains("no emergency"));
         let group = waits("IncomparableCandidates");
         assert!(problem(&group, "ord").contains("never promoted"));

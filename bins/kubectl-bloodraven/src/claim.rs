@@ -1,13 +1,14 @@
-//! `claim` and `release`: the group's one claim for another actor than a planned failover.
+//! `claim` and `release`: the group's single claim, for operations other than a planned failover.
 //!
 //! ```text
 //! claim ─► read ─► holds? ─► take(group) ─► conditioned write ─► holds? ─► give it back, or done
 //! ```
 //!
-//! The write is conditioned on what was judged, so two callers that ask at once never both get it. An ordered update and an in-place
-//! restore look for deployments before and after: of a claim and a hold that meet, at least one sees the other.
+//! The write is conditional on the version that was checked, so two concurrent callers cannot both get the claim. An
+//! ordered update and an in-place restore check for deployment holds before and after the write, so if a claim and a
+//! hold race, at least one sees the other.
 
-use bloodraven_failover::claimant::{self, ClaimRefusal, Claimant};
+use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{ConfigDuration, Group, SiteName};
 
@@ -16,18 +17,18 @@ use crate::args::{Claim, Kind, Release};
 use crate::clock;
 use crate::exit::{self, refuse};
 
-/// How often it is tried, when another writer changes the group in between.
+/// The maximum number of attempts when concurrent updates of the group cause conflicts.
 const ATTEMPTS: u32 = 10;
 
-/// Takes the claim, or renews the owner's own.
+/// Acquires the claim, or renews it if the owner already holds it.
 pub(crate) async fn claim(server: &Server, options: &Claim) -> anyhow::Result<u8> {
     let claimant = Claimant {
-        kind: options.kind.of_record(),
+        kind: options.kind.to_claim_kind(),
         owner: options.owner.clone(),
         site: options.site.as_deref().map(SiteName::new),
         ttl: options.ttl.map(ConfigDuration::new),
     };
-    if let Some(problem) = unusable(&claimant) {
+    if let Some(problem) = usage_error(&claimant) {
         return Ok(refuse(exit::USAGE, &problem));
     }
     for _ in 0..ATTEMPTS {
@@ -44,27 +45,27 @@ pub(crate) async fn claim(server: &Server, options: &Claim) -> anyhow::Result<u8
         }
         if claimant.kind.honours_holds() && !taken.renewed {
             let holds = server.standing_holds(&group).await?;
-            if let Some(holding) = bloodraven_failover::hold::holding(&Group { holds, ..group.clone() }) {
+            if let Some(holding) = bloodraven_failover::ownership::hold::holding(&Group { holds, ..group.clone() }) {
                 give_back(server, &options.group, options.kind, &claimant).await?;
                 let problem = format!(
-                    "not claimed: {} waits for deployments: {}",
+                    "not claimed: {} must wait for deployments: {}",
                     claimant.kind, holding.detail
                 );
                 return Ok(refuse(exit::NOT_STARTED, &problem));
             }
         }
-        println!("{}", told(&group, &claim, taken.renewed, options));
+        println!("{}", claim_message(&group, &claim, taken.renewed, options));
         return Ok(exit::SUCCESS);
     }
     Ok(refuse(
         exit::UNAVAILABLE,
-        "the group kept changing; nothing was claimed",
+        "not claimed: the group kept changing; try again",
     ))
 }
 
-/// Releases the owner's own claim.
+/// Releases the claim if the owner holds it.
 pub(crate) async fn release(server: &Server, options: &Release) -> anyhow::Result<u8> {
-    let kind = options.kind.of_record();
+    let kind = options.kind.to_claim_kind();
     for _ in 0..ATTEMPTS {
         let group = server.group(&options.group).await?;
         let status = match claimant::release(&group, kind, &options.owner) {
@@ -79,7 +80,7 @@ pub(crate) async fn release(server: &Server, options: &Release) -> anyhow::Resul
     }
     Ok(refuse(
         exit::UNAVAILABLE,
-        "the group kept changing; nothing was released",
+        "not released: the group kept changing; try again",
     ))
 }
 
@@ -96,31 +97,32 @@ pub(crate) async fn give_back(server: &Server, name: &str, kind: Kind, claimant:
     }
     let (kind, owner) = (kind.as_argument(), &claimant.owner);
     anyhow::bail!(
-        "the group kept changing; give its claim back: kubectl bloodraven release {name} --kind {kind} --owner {owner}"
+        "the group kept changing; release the claim manually: kubectl bloodraven release {name} --kind {kind} --owner \
+         {owner}"
     )
 }
 
-/// What no group can cure.
-fn unusable(claimant: &Claimant) -> Option<String> {
+/// Returns an error message for options that are invalid regardless of the group.
+fn usage_error(claimant: &Claimant) -> Option<String> {
     if claimant.owner.is_empty() {
-        return Some("--owner is empty; name who holds the claim".to_owned());
+        return Some("--owner must not be empty".to_owned());
     }
     if claimant.site.is_some() && claimant.kind != ClaimKind::KeyringRotation {
         return Some(format!(
-            "--site is for keyring-rotation; {} is about the whole group",
+            "--site is only valid for keyring-rotation; {} applies to the whole group",
             claimant.kind
         ));
     }
     None
 }
 
-/// What is said of a claim that was taken or renewed.
-pub(crate) fn told(group: &Group, claim: &ClaimStatus, renewed: bool, options: &Claim) -> String {
+/// The message for a claim that was acquired or renewed.
+pub(crate) fn claim_message(group: &Group, claim: &ClaimStatus, renewed: bool, options: &Claim) -> String {
     let kind = claim.kind.map_or("no purpose", ClaimKind::as_str);
     let (key, name, owner, epoch) = (&group.key, &group.key.name, &options.owner, claim.epoch);
     let lapse = match claim.ttl {
-        Some(ttl) => format!("it lapses {ttl} after its last renewal"),
-        None => "it stands until it is released".to_owned(),
+        Some(ttl) => format!("it expires {ttl} after its last renewal"),
+        None => "it is held until it is released".to_owned(),
     };
     if renewed {
         return format!(

@@ -1,7 +1,7 @@
-//! What is said of claims and holds, and which holds may be renewed, for fixed groups.
+//! Tests of the claim and hold messages, and of hold renewal.
 
 use bloodraven_crd::HoldRequest;
-use bloodraven_failover::claimant::{self, Claimant};
+use bloodraven_failover::ownership::claimant::{self, Claimant};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{ConfigDuration, Group};
 use clap::Parser;
@@ -9,7 +9,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::json;
 
 use crate::args::{Arguments, Claim, Verb};
-use crate::deployment::{judge, stability_text, stability_value, told as hold_told, usage};
+use crate::deployment::{check_renewable, hold_message, stability_text, stability_value, usage};
 use crate::fixture::{Fixture, now};
 
 fn parsed(line: &str) -> Verb {
@@ -18,14 +18,14 @@ fn parsed(line: &str) -> Verb {
 
 fn claim_arguments(line: &str) -> Claim {
     let Verb::Claim(options) = parsed(line) else {
-        panic!("{line} is no claim")
+        panic!("{line} is not a claim command")
     };
     options
 }
 
 fn taken(group: &Group, options: &Claim) -> (Group, bool) {
     let claimant = Claimant {
-        kind: options.kind.of_record(),
+        kind: options.kind.to_claim_kind(),
         owner: options.owner.clone(),
         site: None,
         ttl: options.ttl.map(ConfigDuration::new),
@@ -55,8 +55,8 @@ fn stored(group: &Group, holder: &str) -> Lease {
     lease
 }
 
-/// Each kind of the record that a tool may take has its word on the command line, and the two that are not a tool's to
-/// take have none. spec: PF-CLM-01
+/// Each claim kind that a tool may acquire has a `--kind` value. The two kinds reserved for the controllers have none.
+/// spec: PF-CLM-01
 #[test]
 fn kinds_have_their_words() {
     for (word, kind) in [
@@ -69,7 +69,7 @@ fn kinds_have_their_words() {
     ] {
         let options = claim_arguments(&format!("kubectl-bloodraven claim orders --kind {word} --owner ci"));
         assert_eq!(
-            (options.kind.of_record(), options.kind.as_argument()),
+            (options.kind.to_claim_kind(), options.kind.as_argument()),
             (kind, word.to_owned())
         );
     }
@@ -79,21 +79,21 @@ fn kinds_have_their_words() {
     }
 }
 
-/// What is said of a claim names its holder, its epoch, how long it stands, and how to end it. spec: PF-CLM-01
+/// The claim message shows the holder, the epoch, the expiry and the release command. spec: PF-CLM-01
 #[test]
 fn a_claim_is_told() {
     let options = claim_arguments("kubectl-bloodraven claim orders --kind update --owner ci --ttl 30s");
     let (held, renewed) = taken(&Fixture::idle().group(), &options);
-    let first = crate::claim::told(&held, held.status.claim.as_ref().unwrap(), renewed, &options);
+    let first = crate::claim::claim_message(&held, held.status.claim.as_ref().unwrap(), renewed, &options);
     let (again, renewed) = taken(&held, &options);
-    let second = crate::claim::told(&again, again.status.claim.as_ref().unwrap(), renewed, &options);
+    let second = crate::claim::claim_message(&again, again.status.claim.as_ref().unwrap(), renewed, &options);
     let endless = claim_arguments("kubectl-bloodraven claim orders --kind keyring-rotation --owner vault");
     let (rotating, renewed) = taken(&Fixture::idle().group(), &endless);
-    let third = crate::claim::told(&rotating, rotating.status.claim.as_ref().unwrap(), renewed, &endless);
+    let third = crate::claim::claim_message(&rotating, rotating.status.claim.as_ref().unwrap(), renewed, &endless);
     insta::assert_snapshot!([first, second, third].join("\n"));
 }
 
-/// A refusal names the owner that holds the claim, and since when. spec: PF-CLM-01
+/// A refusal shows who holds the claim and since when. spec: PF-CLM-01
 #[test]
 fn a_refused_claim_names_its_holder() {
     let options = claim_arguments("kubectl-bloodraven claim orders --kind update --owner ci");
@@ -109,44 +109,43 @@ fn a_refused_claim_names_its_holder() {
         Fixture::running("Promoting").group(),
         Fixture::running("Failed").held().group(),
     ];
-    let mut said: Vec<String> = groups
+    let mut output: Vec<String> = groups
         .iter()
         .map(|group| format!("not claimed: {}", claimant::take(group, &claimant, now()).unwrap_err()))
         .collect();
     for group in groups.iter().chain([&idle]) {
         let refused = claimant::release(group, ClaimKind::Restore, "restorer").unwrap_err();
-        said.push(format!("not released: {refused}"));
+        output.push(format!("not released: {refused}"));
     }
-    insta::assert_snapshot!(said.join("\n"));
+    insta::assert_snapshot!(output.join("\n"));
 }
 
-/// A hold may be renewed by its own holder on the same object, while no topology change has revoked it; any other owner is told whose it
-/// is. spec: PF-TOP-07, PF-CLM-08
+/// Only its holder can renew a hold, on the same group object, and only until a topology change revokes it. Another
+/// owner's refusal names the holder. spec: PF-TOP-07, PF-CLM-08
 #[test]
 fn only_the_own_hold_is_renewed() {
     let group = Fixture::idle().status("topologyGeneration", json!(3)).group();
     let lease = stored(&group, "ci");
-    assert_eq!(judge(&lease, &request("ci"), &group), Ok(()));
-    let other = judge(&lease, &request("another"), &group).unwrap_err();
+    assert_eq!(check_renewable(&lease, &request("ci"), &group), Ok(()));
+    let other = check_renewable(&lease, &request("another"), &group).unwrap_err();
     let moved = Fixture::idle().status("topologyGeneration", json!(4)).group();
-    let revoked = judge(&lease, &request("ci"), &moved).unwrap_err();
+    let revoked = check_renewable(&lease, &request("ci"), &moved).unwrap_err();
     let mut again = group.clone();
     again.uid = "another".into();
-    let earlier = judge(&lease, &request("ci"), &again).unwrap_err();
+    let earlier = check_renewable(&lease, &request("ci"), &again).unwrap_err();
     let mut foreign = lease.clone();
     foreign.metadata.labels = None;
-    let foreign = judge(&foreign, &request("ci"), &group).unwrap_err();
+    let foreign = check_renewable(&foreign, &request("ci"), &group).unwrap_err();
     insta::assert_snapshot!([other, revoked, earlier, foreign].join("\n"));
 }
 
-/// What is said of a hold, and of a request that no group can cure: the argument, and what to write instead.
-/// spec: PF-TOP-07
+/// The hold message, and the usage errors, which name the invalid argument and its valid form. spec: PF-TOP-07
 #[test]
 fn a_hold_is_told() {
     let group = Fixture::idle().status("topologyGeneration", json!(3)).group();
-    let mut said = vec![
-        hold_told(&group, &request("ci"), false),
-        hold_told(&group, &request("ci"), true),
+    let mut output = vec![
+        hold_message(&group, &request("ci"), false),
+        hold_message(&group, &request("ci"), true),
     ];
     let wrong = [
         HoldRequest {
@@ -163,16 +162,16 @@ fn a_hold_is_told() {
         },
         request(""),
     ];
-    said.extend(
+    output.extend(
         wrong
             .iter()
             .map(|wrong| usage(&wrong.lease(&group, now()).unwrap_err())),
     );
-    insta::assert_snapshot!(said.join("\n"));
+    insta::assert_snapshot!(output.join("\n"));
 }
 
-/// A deployment tool reads whether the group is stable, why not, and what holds it: a run in flight is PlannedFailover, a
-/// hold AutomaticFailoverHeld. spec: PF-OBS-07
+/// A deployment tool can read whether the group is stable, the reason if not, and its holds. The reason is
+/// `PlannedFailover` for a run in progress and `AutomaticFailoverHeld` for an automation hold. spec: PF-OBS-07
 #[test]
 fn stability_is_told_to_people_and_programs() {
     let idle = Fixture::idle().status("topologyGeneration", json!(3)).group();
@@ -183,11 +182,11 @@ fn stability_is_told_to_people_and_programs() {
         (Fixture::admitting("Deferred").group(), Vec::new()),
         (Fixture::running("Failed").held().group(), Vec::new()),
     ];
-    let mut said = String::new();
+    let mut output = String::new();
     for (group, holds) in cases {
-        said.push_str(&stability_text(&group, &holds, now()));
-        said.push_str(&serde_json::to_string(&stability_value(&group, &holds, now())).unwrap());
-        said.push('\n');
+        output.push_str(&stability_text(&group, &holds, now()));
+        output.push_str(&serde_json::to_string(&stability_value(&group, &holds, now())).unwrap());
+        output.push('\n');
     }
-    insta::assert_snapshot!(said);
+    insta::assert_snapshot!(output);
 }

@@ -2,8 +2,11 @@
 
 use bloodraven_types::Timestamp;
 
-/// What time it is.
-#[expect(clippy::disallowed_methods, reason = "a tool for people has no simulated time")]
+/// The current time.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "an interactive tool does not run in simulated time"
+)]
 pub(crate) fn now() -> Timestamp {
     Timestamp::new(jiff::Timestamp::now())
 }

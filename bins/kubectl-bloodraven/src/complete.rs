@@ -1,5 +1,6 @@
-//! Shell completion. kubectl starts `kubectl_complete-bloodraven` with the words that were typed after the plugin's name, the last of them
-//! unfinished, and reads what may stand there: a line each, and a last one that says whether files may stand there too.
+//! Shell completion. kubectl runs `kubectl_complete-bloodraven` with the words typed after the plugin's name, the last
+//! of which is incomplete. The output is one candidate per line, then a directive that says whether to complete file
+//! names.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -11,20 +12,20 @@ use crate::api::Server;
 use crate::args::{Arguments, Cluster};
 use crate::exit;
 
-/// The name by which kubectl looks for it.
+/// The executable name that kubectl runs for completion.
 const PROGRAM: &str = "kubectl_complete-bloodraven";
-/// The same under the plugin's own name.
+/// The hidden subcommand that does the same under the plugin's own name.
 const VERB: &str = "__complete";
-/// How long the API server may take: a person has pressed Tab and waits.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// The last line: nothing but what was named, or files.
-const NAMED: &str = ":4";
-const FILES: &str = ":0";
+/// The timeout for API requests. It is short because the user is waiting after pressing Tab.
+const API_TIMEOUT: Duration = Duration::from_secs(2);
+/// The final directive: offer only the listed candidates, or complete file names.
+const NO_FILES_DIRECTIVE: &str = ":4";
+const FILES_DIRECTIVE: &str = ":0";
 
-/// What may stand in the place of a word.
+/// The kind of value that is valid at the cursor.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Wanted {
-    /// One of these, each with what it is.
+enum Completion {
+    /// One of these values, each with its description.
     Words(Vec<(String, String)>),
     /// A group of the namespace.
     Group,
@@ -34,7 +35,7 @@ enum Wanted {
     File,
 }
 
-/// The words to complete, when that is what the program was started for.
+/// The words to complete, or `None` if the binary was not run for completion.
 pub(crate) fn words(arguments: impl Iterator<Item = OsString>) -> Option<Vec<String>> {
     let mut words = arguments.map(|word| word.to_string_lossy().into_owned()).peekable();
     let program = words.next()?;
@@ -42,19 +43,23 @@ pub(crate) fn words(arguments: impl Iterator<Item = OsString>) -> Option<Vec<Str
     (is_named || words.next_if(|word| word == VERB).is_some()).then(|| words.collect())
 }
 
-/// Answers kubectl.
+/// Prints the completion candidates for kubectl.
 pub(crate) async fn run(words: &[String]) -> u8 {
     let Some((unfinished, before)) = words.split_last() else {
         return exit::USAGE;
     };
     let wanted = wanted(&Arguments::command(), before, unfinished);
-    let last = if wanted == Wanted::File { FILES } else { NAMED };
+    let last = if wanted == Completion::File {
+        FILES_DIRECTIVE
+    } else {
+        NO_FILES_DIRECTIVE
+    };
     let offered = match wanted {
-        Wanted::Words(words) => words,
-        Wanted::File => Vec::new(),
-        Wanted::Group | Wanted::Site(_) => {
-            // An error would stand in the middle of the typed line.
-            let named = tokio::time::timeout(PATIENCE, names(&cluster(before), &wanted)).await;
+        Completion::Words(words) => words,
+        Completion::File => Vec::new(),
+        Completion::Group | Completion::Site(_) => {
+            // Errors are ignored because printing one would corrupt the line being typed.
+            let named = tokio::time::timeout(API_TIMEOUT, names(&cluster(before), &wanted)).await;
             let named = named.ok().and_then(Result::ok).unwrap_or_default();
             named.into_iter().map(|name| (name, String::new())).collect()
         }
@@ -67,9 +72,9 @@ pub(crate) async fn run(words: &[String]) -> u8 {
 }
 
 /// Reads the names of groups, or of the sites of one.
-async fn names(cluster: &Cluster, wanted: &Wanted) -> anyhow::Result<Vec<String>> {
+async fn names(cluster: &Cluster, wanted: &Completion) -> anyhow::Result<Vec<String>> {
     let server = Server::connect(cluster).await?;
-    if let Wanted::Site(group) = wanted {
+    if let Completion::Site(group) = wanted {
         let sites = server.group(group).await?.spec.sites;
         return Ok(sites.iter().map(|site| site.name.to_string()).collect());
     }
@@ -78,8 +83,8 @@ async fn names(cluster: &Cluster, wanted: &Wanted) -> anyhow::Result<Vec<String>
     Ok(groups.iter().filter_map(name).collect())
 }
 
-/// What may follow these words.
-fn wanted(root: &Command, before: &[String], unfinished: &str) -> Wanted {
+/// Determines the kind of value that can follow `before`.
+fn wanted(root: &Command, before: &[String], unfinished: &str) -> Completion {
     let mut command = root;
     let mut values = Vec::new();
     let mut open: Option<&Arg> = None;
@@ -100,7 +105,7 @@ fn wanted(root: &Command, before: &[String], unfinished: &str) -> Wanted {
         let global = root.get_arguments().filter(|_| command.get_name() != root.get_name());
         let flags = command.get_arguments().chain(global);
         let shown = flags.filter(|arg| !arg.is_hide_set());
-        return Wanted::Words(
+        return Completion::Words(
             shown
                 .filter_map(|arg| Some((format!("--{}", arg.get_long()?), help(arg))))
                 .collect(),
@@ -109,15 +114,15 @@ fn wanted(root: &Command, before: &[String], unfinished: &str) -> Wanted {
     if command.has_subcommands() {
         let verbs = command.get_subcommands().filter(|verb| !verb.is_hide_set());
         let about = |verb: &Command| verb.get_about().map(ToString::to_string).unwrap_or_default();
-        return Wanted::Words(verbs.map(|verb| (verb.get_name().to_owned(), about(verb))).collect());
+        return Completion::Words(verbs.map(|verb| (verb.get_name().to_owned(), about(verb))).collect());
     }
     command
         .get_positionals()
         .nth(values.len())
-        .map_or_else(|| Wanted::Words(Vec::new()), |arg| value_of(arg, &values))
+        .map_or_else(|| Completion::Words(Vec::new()), |arg| value_of(arg, &values))
 }
 
-/// The flag that a word is, unless it has its value in itself.
+/// Finds the flag named by `word`. `None` if the word includes its value, as in `--flag=value`.
 fn flag<'a>(root: &'a Command, command: &'a Command, word: &str) -> Option<&'a Arg> {
     let mut arguments = command.get_arguments().chain(root.get_arguments());
     arguments.find(|arg| match word.strip_prefix("--") {
@@ -132,11 +137,11 @@ fn takes_value(arg: &Arg) -> bool {
     arg.get_action().takes_values()
 }
 
-fn value_of(arg: &Arg, values: &[String]) -> Wanted {
+fn value_of(arg: &Arg, values: &[String]) -> Completion {
     let possible = arg.get_possible_values();
     if !possible.is_empty() {
         let what = |value: &clap::builder::PossibleValue| value.get_help().map(ToString::to_string).unwrap_or_default();
-        return Wanted::Words(
+        return Completion::Words(
             possible
                 .iter()
                 .map(|value| (value.get_name().to_owned(), what(value)))
@@ -144,10 +149,10 @@ fn value_of(arg: &Arg, values: &[String]) -> Wanted {
         );
     }
     match (arg.get_id().as_str(), values.first()) {
-        ("group", _) => Wanted::Group,
-        ("site" | "expect" | "primary", Some(group)) => Wanted::Site(group.clone()),
-        (id, _) if id == "kubeconfig" || id.ends_with("file") => Wanted::File,
-        _ => Wanted::Words(Vec::new()),
+        ("group", _) => Completion::Group,
+        ("site" | "expect" | "primary", Some(group)) => Completion::Site(group.clone()),
+        (id, _) if id == "kubeconfig" || id.ends_with("file") => Completion::File,
+        _ => Completion::Words(Vec::new()),
     }
 }
 
@@ -155,7 +160,7 @@ fn help(arg: &Arg) -> String {
     arg.get_help().map(ToString::to_string).unwrap_or_default()
 }
 
-/// Which cluster and namespace were typed.
+/// Extracts the cluster and namespace options from the typed words.
 fn cluster(before: &[String]) -> Cluster {
     let value = |long: &str, short: Option<&str>| {
         let mut words = before.iter();
@@ -180,34 +185,38 @@ fn cluster(before: &[String]) -> Cluster {
 mod tests {
     use super::*;
 
-    fn after(words: &str) -> Wanted {
+    fn after(words: &str) -> Completion {
         let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
         let (unfinished, before) = words.split_last().unwrap();
         wanted(&Arguments::command(), before, unfinished)
     }
 
-    fn named(wanted: Wanted) -> Vec<String> {
-        let Wanted::Words(words) = wanted else {
+    fn named(wanted: Completion) -> Vec<String> {
+        let Completion::Words(words) = wanted else {
             panic!("{wanted:?}");
         };
         words.into_iter().map(|(word, _)| word).collect()
     }
 
-    /// Each place gets what may stand there: verbs, groups, sites of the group that was typed, flags and their values.
+    /// Each position completes to its valid values: subcommands, groups, the typed group's sites, flags and flag
+    /// values.
     #[test]
     fn each_place_gets_its_words() {
         assert!(named(after("")).contains(&"promote".to_owned()));
-        assert_eq!(after("promote "), Wanted::Group);
-        assert_eq!(after("-n shop promote orders p"), Wanted::Site("orders".to_owned()));
-        assert_eq!(after("promote orders pdx --expect "), Wanted::Site("orders".to_owned()));
+        assert_eq!(after("promote "), Completion::Group);
+        assert_eq!(after("-n shop promote orders p"), Completion::Site("orders".to_owned()));
+        assert_eq!(
+            after("promote orders pdx --expect "),
+            Completion::Site("orders".to_owned())
+        );
         assert!(named(after("promote orders pdx --w")).contains(&"--wait".to_owned()));
         assert!(named(after("promote orders pdx --w")).contains(&"--namespace".to_owned()));
         assert_eq!(named(after("status --output ")), ["table", "wide", "json", "yaml"]);
-        assert_eq!(after("--kubeconfig "), Wanted::File);
+        assert_eq!(after("--kubeconfig "), Completion::File);
         assert_eq!(named(after("promote orders pdx ")), Vec::<String>::new());
     }
 
-    /// Completion is asked for by the program's name or by its first word, and by nothing else.
+    /// Only the executable name or the first argument triggers completion.
     #[test]
     fn completion_is_asked_for() {
         let asked = |line: &str| words(line.split(' ').map(OsString::from));
@@ -217,7 +226,7 @@ mod tests {
         assert_eq!(asked("kubectl-bloodraven status"), None);
     }
 
-    /// The groups are those of the cluster and namespace that were typed.
+    /// Groups are listed from the cluster and namespace on the typed line.
     #[test]
     fn the_typed_cluster_is_asked() {
         let words = ["--context=west", "-n", "shop", "promote"].map(str::to_owned);

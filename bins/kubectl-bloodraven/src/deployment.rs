@@ -1,15 +1,15 @@
-//! `hold`, `unhold` and `stability`: a deployment asks planned failovers, updates and restores to wait.
+//! `hold`, `unhold` and `stability`: deployment holds, which delay planned failovers, updates and restores.
 //!
 //! ```text
-//! hold ─► read: stable? ─► write the Lease ─► read again: a run in flight? ─► take the Lease back, or done
+//! hold ─► read: stable? ─► write the Lease ─► read again: a run in flight? ─► delete the Lease, or done
 //! ```
 //!
-//! The second look is what makes it safe: a run writes that it is admitted before it lists the Leases, so of a hold and a
-//! run that meet, at least one sees the other.
+//! The second read makes this safe. A run records its admission before it lists the Leases, so if a hold and a run
+//! race, at least one sees the other.
 
 use anyhow::Context;
 use bloodraven_crd::{HoldError, HoldRequest, read_hold};
-use bloodraven_failover::hold::{is_revoked, stability};
+use bloodraven_failover::ownership::hold::{is_revoked, stability};
 use bloodraven_types::hold::DeploymentHold;
 use bloodraven_types::{ConfigDuration, Group};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -21,38 +21,38 @@ use crate::clock;
 use crate::exit::{self, refuse};
 use crate::leases::LeaseWritten;
 
-/// How often it is tried, when another writer changes the Lease in between.
+/// The maximum number of attempts when concurrent updates of the Lease cause conflicts.
 const ATTEMPTS: u32 = 5;
 
-/// What became of asking for a hold.
+/// The result of a hold request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
-    /// It stands, taken or renewed.
+pub(crate) enum HoldResult {
+    /// The hold was acquired or renewed.
     Held {
-        /// Whether it stood before.
+        /// Whether the hold already existed.
         renewed: bool,
     },
-    /// It does not.
+    /// The hold was refused for this reason.
     Refused(String),
 }
 
-/// Takes a hold, or renews the owner's own.
+/// Acquires a hold, or renews it if the owner already has it.
 pub(crate) async fn hold(server: &Server, options: &Hold) -> anyhow::Result<u8> {
     let request = request(&options.name, options.ttl);
     let group = server.group(&options.name.group).await?;
     if let Err(problem) = request.lease(&group, clock::now()) {
         return Ok(refuse(exit::USAGE, &usage(&problem)));
     }
-    match ask(server, &options.name.group, &request).await? {
-        Asked::Held { renewed } => {
-            println!("{}", told(&group, &request, renewed));
+    match acquire_hold(server, &options.name.group, &request).await? {
+        HoldResult::Held { renewed } => {
+            println!("{}", hold_message(&group, &request, renewed));
             Ok(exit::SUCCESS)
         }
-        Asked::Refused(problem) => Ok(refuse(exit::NOT_STARTED, &format!("not held: {problem}"))),
+        HoldResult::Refused(problem) => Ok(refuse(exit::NOT_STARTED, &format!("not held: {problem}"))),
     }
 }
 
-/// Ends the owner's own hold.
+/// Releases the owner's hold.
 pub(crate) async fn unhold(server: &Server, options: &HoldName) -> anyhow::Result<u8> {
     let request = request(
         options,
@@ -63,7 +63,7 @@ pub(crate) async fn unhold(server: &Server, options: &HoldName) -> anyhow::Resul
         Ok(name) => name,
         Err(problem) => return Ok(refuse(exit::USAGE, &usage(&problem))),
     };
-    match end(server, &request, &name).await? {
+    match release_hold(server, &request, &name).await? {
         None => {
             println!(
                 "no longer holding {} for operation \"{}\" on instance \"{}\"",
@@ -71,11 +71,11 @@ pub(crate) async fn unhold(server: &Server, options: &HoldName) -> anyhow::Resul
             );
             Ok(exit::SUCCESS)
         }
-        Some(problem) => Ok(refuse(exit::NOT_STARTED, &format!("nothing to end: {problem}"))),
+        Some(problem) => Ok(refuse(exit::NOT_STARTED, &format!("not released: {problem}"))),
     }
 }
 
-/// Says whether a deployment may begin, and what holds the group.
+/// Prints whether a deployment may start, and the group's holds.
 pub(crate) async fn show_stability(server: &Server, options: &Stability) -> anyhow::Result<u8> {
     let group = server.group(&options.group).await?;
     let holds = server.holds(&group).await?;
@@ -94,19 +94,19 @@ pub(crate) async fn show_stability(server: &Server, options: &Stability) -> anyh
     Ok(code)
 }
 
-/// Asks once more until it is held, or refused for a reason.
-pub(crate) async fn ask(server: &Server, name: &str, request: &HoldRequest) -> anyhow::Result<Asked> {
+/// Acquires or renews the hold, retrying on conflicts.
+pub(crate) async fn acquire_hold(server: &Server, name: &str, request: &HoldRequest) -> anyhow::Result<HoldResult> {
     for _ in 0..ATTEMPTS {
         let group = server.group(name).await?;
         if let Err(unstable) = stability(&group, clock::now()) {
-            return Ok(Asked::Refused(unstable.to_string()));
+            return Ok(HoldResult::Refused(unstable.to_string()));
         }
         let lease_name = request.name(&group.key)?;
         let (wanted, renewed) = match server.lease(&lease_name).await? {
             None => (request.lease(&group, clock::now())?, false),
-            Some(found) => match judge(&found, request, &group) {
+            Some(found) => match check_renewable(&found, request, &group) {
                 Ok(()) => (request.renewed(found, clock::now()), true),
-                Err(problem) => return Ok(Asked::Refused(problem)),
+                Err(problem) => return Ok(HoldResult::Refused(problem)),
             },
         };
         let written = if renewed {
@@ -115,62 +115,62 @@ pub(crate) async fn ask(server: &Server, name: &str, request: &HoldRequest) -> a
             server.create_lease(&wanted).await?
         };
         let LeaseWritten::Done(lease) = written else { continue };
-        // A run that was admitted meanwhile may have looked for holds before this one was there.
+        // A run that was admitted in the meantime may have listed the holds before this one existed.
         let after = server.group(name).await?;
         if let Err(unstable) = stability(&after, clock::now()) {
             server.delete_lease(&lease).await?;
-            return Ok(Asked::Refused(unstable.to_string()));
+            return Ok(HoldResult::Refused(unstable.to_string()));
         }
-        return Ok(Asked::Held { renewed });
+        return Ok(HoldResult::Held { renewed });
     }
-    anyhow::bail!("the Lease kept changing; it is not known whether the hold stands")
+    anyhow::bail!("the Lease kept changing, so the state of the hold is unknown; try again")
 }
 
-/// Ends the hold if it is the owner's, and says why not.
-pub(crate) async fn end(server: &Server, request: &HoldRequest, name: &str) -> anyhow::Result<Option<String>> {
+/// Releases the hold if the requester owns it. Otherwise returns the reason why it was not released.
+pub(crate) async fn release_hold(server: &Server, request: &HoldRequest, name: &str) -> anyhow::Result<Option<String>> {
     for _ in 0..ATTEMPTS {
         let Some(found) = server.lease(name).await? else {
             return Ok(Some(
-                "the hold does not stand (it was ended, was not renewed in time, or was revoked)".to_owned(),
+                "no such hold (it was released, expired or was revoked)".to_owned(),
             ));
         };
-        let hold = read_hold(&found).with_context(|| format!("Lease {name} is no deployment hold"))?;
+        let hold = read_hold(&found).with_context(|| format!("Lease {name} is not a deployment hold"))?;
         if hold.holder != request.holder {
-            return Ok(Some(not_yours(&hold)));
+            return Ok(Some(held_by_other_message(&hold)));
         }
         if server.delete_lease(&found).await? {
             return Ok(None);
         }
     }
-    anyhow::bail!("the Lease kept changing; it is not known whether the hold stands")
+    anyhow::bail!("the Lease kept changing, so the state of the hold is unknown; try again")
 }
 
-/// Whether the Lease that is there may be renewed.
-pub(crate) fn judge(found: &Lease, request: &HoldRequest, group: &Group) -> Result<(), String> {
+/// Checks that the requester may renew the existing Lease.
+pub(crate) fn check_renewable(found: &Lease, request: &HoldRequest, group: &Group) -> Result<(), String> {
     let Some(hold) = read_hold(found) else {
         let name = found.metadata.name.clone().unwrap_or_default();
-        return Err(format!("Lease {name} is there and is no deployment hold"));
+        return Err(format!("Lease {name} exists but is not a deployment hold"));
     };
     if hold.holder != request.holder {
-        return Err(not_yours(&hold));
+        return Err(held_by_other_message(&hold));
     }
     if !hold.is_about(&group.key, &group.uid) {
         return Err(format!(
-            "Lease {} is of an earlier group of that name; delete it",
+            "Lease {} belongs to an earlier group with the same name; delete it",
             hold.name
         ));
     }
     if is_revoked(&hold, group) {
         return Err(format!(
-            "the hold is revoked: the primary role has moved since it was taken (topology generation {}, now {}); stop, look \
-             where the primary is, and hold again",
+            "the hold is revoked: the primary has changed since it was acquired (topology generation {}, now {}); \
+             stop the deployment, check which site is the primary, and acquire the hold again",
             hold.topology_generation, group.status.topology_generation
         ));
     }
     Ok(())
 }
 
-fn not_yours(hold: &DeploymentHold) -> String {
+fn held_by_other_message(hold: &DeploymentHold) -> String {
     let since = hold
         .since
         .map_or_else(|| "an unknown time".to_owned(), |since| since.to_string());
@@ -189,7 +189,7 @@ pub(crate) fn request(name: &HoldName, ttl: ConfigDuration) -> HoldRequest {
     }
 }
 
-/// A problem of the request in the words of the command line.
+/// Formats a request error in terms of the command-line flags.
 pub(crate) fn usage(problem: &HoldError) -> String {
     match problem {
         HoldError::LongName { .. } => problem.to_string(),
@@ -197,11 +197,12 @@ pub(crate) fn usage(problem: &HoldError) -> String {
     }
 }
 
-/// What is said of a hold that was taken or renewed.
-pub(crate) fn told(group: &Group, request: &HoldRequest, renewed: bool) -> String {
+/// The message for a hold that was acquired or renewed.
+pub(crate) fn hold_message(group: &Group, request: &HoldRequest, renewed: bool) -> String {
     let verb = if renewed { "renewed the hold of" } else { "holding" };
     format!(
-        "{verb} {} for operation \"{}\" on instance \"{}\" as {} (topology generation {}); it stands for {} unless it is renewed",
+        "{verb} {} for operation \"{}\" on instance \"{}\" as {} (topology generation {}); the hold expires in {} \
+         unless it is renewed",
         group.key,
         request.operation,
         request.instance,
@@ -211,7 +212,7 @@ pub(crate) fn told(group: &Group, request: &HoldRequest, renewed: bool) -> Strin
     )
 }
 
-/// The answer as text, for administrators.
+/// The stability report as text.
 pub(crate) fn stability_text(group: &Group, holds: &[DeploymentHold], now: bloodraven_types::Timestamp) -> String {
     let mut text = match stability(group, now) {
         Ok(()) => format!(
@@ -229,7 +230,7 @@ pub(crate) fn stability_text(group: &Group, holds: &[DeploymentHold], now: blood
     text
 }
 
-/// The answer for programs (PF-OBS-07).
+/// The machine-readable stability report (PF-OBS-07).
 pub(crate) fn stability_value(group: &Group, holds: &[DeploymentHold], now: bloodraven_types::Timestamp) -> Value {
     let unstable = stability(group, now).err();
     let holds: Vec<Value> = holds

@@ -1,14 +1,14 @@
-//! `doctor`: everything that a failover leans on, looked at from three sides: the API server, the controllers, the MySQL servers.
+//! `doctor`: checks failover prerequisites in the API server, the controllers and the MySQL servers.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use bloodraven_setup::{
+use bloodraven_prerequisites::{
     BREAK_ON_RESTART, Finding, Objects, Pods, Severity, Survey, clocks, judge_group, needs, server_certificates, worst,
 };
 use bloodraven_types::annotation::PlannedFailoverRequest;
-use bloodraven_types::words::SiteRole;
+use bloodraven_types::enums::SiteRole;
 use bloodraven_types::{Group, SiteName};
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
@@ -21,23 +21,23 @@ use crate::args::Output;
 use crate::clock;
 use crate::dry_run::{Asked, ask};
 use crate::exit;
-use crate::failure::told;
+use crate::failure::root_cause;
 use crate::pods::{self, Pod};
-use crate::prepare::{is_looked_after, sorted};
+use crate::prepare::{is_managed, sorted};
 use crate::render;
 use crate::servers::args::Doctor;
 use crate::servers::passwords;
 use crate::servers::reach::reach;
 
-/// How long looking up a name may take.
-const LOOKUP: Duration = Duration::from_secs(5);
-/// There are errors; the exit code of warnings is [`exit::NOT_STARTED`].
-const ERRORS: u8 = 2;
+/// The timeout for a DNS lookup.
+const DNS_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The exit code if there are errors. Warnings exit with [`exit::NOT_STARTED`].
+const EXIT_ERRORS: u8 = 2;
 
-/// Looks, and prints what it found.
+/// Runs the checks and prints the findings.
 pub(crate) async fn run(server: &Server, options: &Doctor) -> anyhow::Result<u8> {
     let group = server.group(&options.group).await?;
-    let mut found = of_servers(server, &group, options).await?;
+    let mut found = check_servers(server, &group, options).await?;
     let objects = objects(server, &group).await;
     found.extend(judge_group(&group, &objects, clock::now()));
     let found = sorted(found);
@@ -47,7 +47,7 @@ pub(crate) async fn run(server: &Server, options: &Doctor) -> anyhow::Result<u8>
         Output::Yaml => print!("{}", serde_saphyr::to_string(&report(&group, &found))?),
     }
     Ok(match worst(&found) {
-        Some(Severity::Error) => ERRORS,
+        Some(Severity::Error) => EXIT_ERRORS,
         Some(Severity::Warning) => exit::NOT_STARTED,
         Some(Severity::Note) | None => exit::SUCCESS,
     })
@@ -57,13 +57,12 @@ fn report(group: &Group, found: &[Finding]) -> Value {
     json!({ "group": group.key, "severity": worst(found), "findings": found })
 }
 
-async fn of_servers(server: &Server, group: &Group, options: &Doctor) -> anyhow::Result<Vec<Finding>> {
+async fn check_servers(server: &Server, group: &Group, options: &Doctor) -> anyhow::Result<Vec<Finding>> {
     let known = passwords::accounts(server, &options.accounts).await?;
     let Some(login) = passwords::administrator(server, &options.access).await? else {
-        let detail =
-            "not looked at: the MySQL servers' versions, settings, accounts, plugins, GTIDs, guards and clocks";
-        let mend = "name an administrator's login: --user, or --secret with a Secret's name";
-        return Ok(vec![Finding::note(detail).mended_by(mend)]);
+        let detail = "not checked: the MySQL servers' versions, settings, accounts, plugins, GTIDs, guards and clocks";
+        let fix = "pass a MySQL administrator's credentials with --user or --secret";
+        return Ok(vec![Finding::note(detail).with_fix(fix)]);
     };
     let sites = reach(group, &options.access, &login, &known).await?;
     let survey = Survey {
@@ -73,7 +72,7 @@ async fn of_servers(server: &Server, group: &Group, options: &Doctor) -> anyhow:
         refused: &sites.refused,
         named: None,
         replication_tls: None,
-        looked_after: is_looked_after(group),
+        is_managed: is_managed(group),
     };
     let mut found = sites.unread.clone();
     found.extend(needs(&survey).into_iter().map(|need| need.finding));
@@ -82,21 +81,23 @@ async fn of_servers(server: &Server, group: &Group, options: &Doctor) -> anyhow:
     Ok(found)
 }
 
-/// What is read beside the group. A right that the caller lacks is told as something that was not looked at.
+/// Reads the objects related to the group. An object that the caller may not read is reported as not checked.
 async fn objects(server: &Server, group: &Group) -> Objects {
     let mut objects = Objects::default();
     match pods(server, group).await {
         Ok(pods) => objects.pods = Some(pods),
-        Err(error) => objects.unseen.push(format!("the sites' pods ({})", told(&error))),
+        Err(error) => objects.unseen.push(format!("the sites' pods ({})", root_cause(&error))),
     }
     match protected_caches(server, group).await {
         Ok(protected) => objects.protected_caches = protected,
-        Err(error) => objects.unseen.push(format!("the caches' pods ({})", told(&error))),
+        Err(error) => objects
+            .unseen
+            .push(format!("the caches' pods ({})", root_cause(&error))),
     }
     if group.spec.dns.as_ref().is_some_and(|dns| dns.rfc2136.is_none()) {
         match endpoint(server, group).await {
             Ok(targets) => objects.dns = Some(targets),
-            Err(error) => objects.unseen.push(format!("the DNSEndpoint ({})", told(&error))),
+            Err(error) => objects.unseen.push(format!("the DNSEndpoint ({})", root_cause(&error))),
         }
     }
     if let Some(dns) = group.spec.dns.as_ref().filter(|dns| dns.rfc2136.is_some()) {
@@ -114,15 +115,16 @@ async fn objects(server: &Server, group: &Group) -> Objects {
                     .missing_secrets
                     .extend((!has).then(|| (name.to_owned(), entry.to_owned())));
             }
-            Err(error) => objects.unseen.push(format!("Secret {name} ({})", told(&error))),
+            Err(error) => objects.unseen.push(format!("Secret {name} ({})", root_cause(&error))),
         }
     }
-    ask_controllers(server, group, &mut objects).await;
+    run_controller_checks(server, group, &mut objects).await;
     objects
 }
 
-/// Asks for a dry run: the topology manager then asks every program on the bus, and every server with the controllers' accounts.
-async fn ask_controllers(server: &Server, group: &Group, objects: &mut Objects) {
+/// Requests a dry run, for which the topology manager checks every controller on the bus, and every server using the
+/// controllers' accounts.
+async fn run_controller_checks(server: &Server, group: &Group, objects: &mut Objects) {
     let active = group.status.active_site.as_ref();
     let target = group
         .spec
@@ -132,7 +134,7 @@ async fn ask_controllers(server: &Server, group: &Group, objects: &mut Objects) 
     let Some(target) = target else {
         objects
             .unseen
-            .push("the controllers' own checks (there is no site that the role could move to)".to_owned());
+            .push("the controllers' own checks (no site is eligible as a failover target)".to_owned());
         return;
     };
     let request = PlannedFailoverRequest {
@@ -165,7 +167,7 @@ async fn pods(server: &Server, group: &Group) -> Result<BTreeMap<SiteName, Pods>
     Ok(found)
 }
 
-/// The pods of one program at a site: those of its own selector, or else those with the usual labels.
+/// Lists the pods of one component at a site, using the site's selector or, if it has none, the default labels.
 async fn site_pods(
     server: &Server,
     group: &Group,
@@ -182,7 +184,7 @@ async fn site_pods(
     pods::list(server, &group.key.namespace, &ListParams::default().labels(&selector)).await
 }
 
-/// For each site whose cache pod shows its flags, whether they protect it from a restarted master.
+/// For each site whose cache flags are visible in its pod, whether they protect the cache from a restarted master.
 async fn protected_caches(server: &Server, group: &Group) -> Result<BTreeMap<SiteName, bool>, kube::Error> {
     let mut found = BTreeMap::new();
     for site in &group.spec.sites {
@@ -203,13 +205,13 @@ async fn protected_caches(server: &Server, group: &Group) -> Result<BTreeMap<Sit
     Ok(found)
 }
 
-/// The addresses of the group's `DNSEndpoint`; nothing when there is none, or no such kind.
+/// The targets of the group's `DNSEndpoint`. `None` if the object or its CRD does not exist.
 async fn endpoint(server: &Server, group: &Group) -> Result<Option<Vec<String>>, kube::Error> {
     let kind = GroupVersionKind::gvk("externaldns.k8s.io", "v1alpha1", "DNSEndpoint");
     let resource = ApiResource::from_gvk_with_plural(&kind, "dnsendpoints");
     let api: Api<DynamicObject> = Api::namespaced_with(server.client(), &group.key.namespace, &resource);
     let object = match api.get_opt(&format!("bloodraven-{}", group.key.name)).await {
-        // An unknown kind is told by another answer than a missing object.
+        // A missing CRD returns a different 404 than a missing object, and `get_opt` handles only the latter.
         Err(kube::Error::Api(status)) if status.code == 404 => None,
         found => found?,
     };
@@ -231,16 +233,16 @@ async fn endpoint(server: &Server, group: &Group) -> Result<Option<Vec<String>>,
     Ok(object.map(targets))
 }
 
-/// What this machine's resolver says of a name.
+/// Resolves a host name with this machine's resolver.
 async fn resolved(hostname: &str) -> Result<Vec<IpAddr>, String> {
-    match tokio::time::timeout(LOOKUP, tokio::net::lookup_host((hostname, 0))).await {
+    match tokio::time::timeout(DNS_LOOKUP_TIMEOUT, tokio::net::lookup_host((hostname, 0))).await {
         Ok(Ok(found)) => Ok(found.map(|address| address.ip()).collect()),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no answer within {LOOKUP:?}")),
+        Err(_) => Err(format!("no response within {DNS_LOOKUP_TIMEOUT:?}")),
     }
 }
 
-/// The Secrets that the spec names, each with its entry.
+/// The Secrets that the spec references, each with its key.
 fn secrets(group: &Group) -> Vec<(&str, &str)> {
     let cache = group
         .spec
@@ -260,7 +262,7 @@ mod tests {
     use crate::api_server::{api_server, refusal};
     use crate::fixture::Fixture;
 
-    /// Without external-dns there is no `DNSEndpoint`, which is a finding and not something that was not looked at.
+    /// Without external-dns there is no `DNSEndpoint`. That is a finding, not a skipped check.
     #[tokio::test]
     async fn a_kind_that_is_not_installed_has_no_object() {
         const ENDPOINT: &str =

@@ -1,7 +1,7 @@
-//! `promote --dry-run`: asks for an answer from every gate, prints it, and changes nothing.
+//! `promote --dry-run`: runs every admission check and prints the result without changing anything.
 //!
-//! The plugin knows no database password and needs no right beyond annotating groups: the topology manager asks the servers
-//! and writes its answer into the status.
+//! The plugin needs no database password and no permission beyond annotating groups: the topology manager queries the
+//! servers and writes the result to the status.
 
 use std::time::Duration;
 
@@ -17,38 +17,40 @@ use crate::clock;
 use crate::exit;
 use crate::render;
 
-/// How often the request is written anew, when another writer changes the group in between.
+/// The maximum number of attempts when concurrent updates of the group cause conflicts.
 const ATTEMPTS: u32 = 10;
-/// How long the answer may take beyond the time for which a lag is watched.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// How long to wait for the result, in addition to the time for which the lag is measured.
+const RESULT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What became of the question.
+/// The outcome of a dry-run request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Asked {
-    /// The answer.
+    /// The topology manager's result.
     Answer(Box<DryRun>),
-    /// No topology manager answered for so long.
+    /// No topology manager responded within this time.
     Silent(Duration),
-    /// The group kept changing, and nothing was asked.
+    /// The request was not written because the group kept changing.
     Busy,
 }
 
-/// Asks, waits for the answer, and prints it: exit code 0 only when nothing would block.
+/// Requests a dry run and prints the result. The exit code is 0 only if nothing would block the failover.
 pub(crate) async fn run(server: &Server, options: &Promote, request: PlannedFailoverRequest) -> anyhow::Result<u8> {
     match ask(server, &options.group, request).await? {
         Asked::Answer(answer) => print(&answer, options.output),
         Asked::Silent(limit) => {
-            eprintln!("no topology manager answered within {limit:?}: a request would wait for one (ManagerAbsent)");
+            eprintln!(
+                "no topology manager responded within {limit:?}; a failover request would wait for one (ManagerAbsent)"
+            );
             Ok(exit::UNAVAILABLE)
         }
         Asked::Busy => {
-            eprintln!("the group kept changing; nothing was asked");
+            eprintln!("dry run not requested: the group kept changing; try again");
             Ok(exit::UNAVAILABLE)
         }
     }
 }
 
-/// Asks the group's topology manager, and waits for its answer.
+/// Requests a dry run from the group's topology manager and waits for the result.
 pub(crate) async fn ask(server: &Server, name: &str, request: PlannedFailoverRequest) -> anyhow::Result<Asked> {
     let asked = DryRunRequest {
         request,
@@ -57,7 +59,7 @@ pub(crate) async fn ask(server: &Server, name: &str, request: PlannedFailoverReq
     let value = asked.to_string();
     for _ in 0..ATTEMPTS {
         let group = server.group(name).await?;
-        let limit = PATIENCE + group.spec.planned_failover.max_lag_at_fence.get();
+        let limit = RESULT_TIMEOUT + group.spec.planned_failover.max_lag_at_fence.get();
         let mut versions = Box::pin(server.versions(name));
         if server.annotate(&group, DRY_RUN, Some(&value)).await? == Written::Changed {
             continue;
@@ -65,14 +67,14 @@ pub(crate) async fn ask(server: &Server, name: &str, request: PlannedFailoverReq
         let answer = tokio::time::timeout(limit, async {
             while let Some(version) = versions.next().await {
                 let seen = version?.context("the group was deleted")?;
-                if let Some(answer) = answer_to(&seen, &value) {
+                if let Some(answer) = matching_result(&seen, &value) {
                     return Ok(answer);
                 }
             }
             anyhow::bail!("the watch ended")
         });
         let answer = answer.await;
-        take_back(server, name, &value).await;
+        remove_request(server, name, &value).await;
         return match answer {
             Ok(answer) => Ok(Asked::Answer(Box::new(answer?))),
             Err(_elapsed) => Ok(Asked::Silent(limit)),
@@ -81,13 +83,14 @@ pub(crate) async fn ask(server: &Server, name: &str, request: PlannedFailoverReq
     Ok(Asked::Busy)
 }
 
-fn answer_to(group: &Group, value: &str) -> Option<DryRun> {
+fn matching_result(group: &Group, value: &str) -> Option<DryRun> {
     let answer = group.status.planned_failover_dry_run.as_deref()?;
     (answer.request == value).then(|| answer.clone())
 }
 
-/// Removes the question, unless another caller has asked a new one since. One that is left behind does no harm: it is answered.
-async fn take_back(server: &Server, name: &str, value: &str) {
+/// Removes the request annotation, unless another caller has replaced it. Failures are ignored: a leftover request is
+/// harmless because it is only answered.
+async fn remove_request(server: &Server, name: &str, value: &str) {
     for _ in 0..ATTEMPTS {
         let Ok(group) = server.group(name).await else { return };
         if group.annotation(DRY_RUN) != Some(value) {
@@ -113,7 +116,7 @@ fn print(answer: &DryRun, output: Output) -> anyhow::Result<u8> {
     })
 }
 
-/// The answer with its verdict first, so that no script has to know which severities there are.
+/// Adds `wouldStart` to the result, so that scripts do not have to interpret severities.
 fn with_verdict(answer: &DryRun) -> anyhow::Result<serde_json::Value> {
     let mut value = serde_json::to_value(answer)?;
     if let Some(fields) = value.as_object_mut() {

@@ -2,24 +2,25 @@
 
 use std::fmt;
 
-use bloodraven_types::words::{Outcome, Reason, Warning};
+use bloodraven_types::enums::{Outcome, Reason, Warning};
 use bloodraven_types::{Group, TerminalMarker};
 
 /// How a run ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ending {
-    /// What the group was left in.
+    /// The state in which the run left the group.
     pub(crate) outcome: Outcome,
-    /// Why; absent for `Succeeded`.
+    /// The failure reason; `None` for `Succeeded`.
     pub(crate) reason: Option<Reason>,
-    /// What qualifies it.
+    /// Warnings that qualify the outcome.
     pub(crate) warnings: Vec<Warning>,
-    /// Whether only the marker says so.
+    /// Whether the outcome is recorded only in the terminal marker.
     pub(crate) by_marker: bool,
 }
 
 impl Ending {
-    /// The end of the group's latest run, when it has ended. A marker that names the run counts whatever its phase says.
+    /// The ending of the group's latest run, if it has ended. A marker that names the run counts regardless of the
+    /// phase.
     pub(crate) fn of(group: &Group) -> Option<Self> {
         let run = group.run()?;
         if let Some(result) = &run.result {

@@ -1,19 +1,19 @@
-//! Exit codes that are no outcome of a run; [`crate::ending::Ending::exit_code`] has the others.
+//! General exit codes. [`crate::ending::Ending::exit_code`] has those for the outcomes of a run.
 
 /// Done, or nothing to do.
 pub(crate) const SUCCESS: u8 = 0;
-/// Nothing was sent to any site.
+/// The request was refused, and no site was changed.
 pub(crate) const NOT_STARTED: u8 = 1;
-/// The run is deferred or goes on past the timeout.
+/// The run is deferred or still in progress at the timeout.
 pub(crate) const UNFINISHED: u8 = 6;
-/// Wrong usage, as in sysexits.
+/// Usage error (`EX_USAGE` in sysexits).
 pub(crate) const USAGE: u8 = 64;
-/// The API server did not answer or refused, as in sysexits.
+/// The API server is unreachable or refused the request (`EX_UNAVAILABLE` in sysexits).
 pub(crate) const UNAVAILABLE: u8 = 69;
-/// A panic, as in every program written in Rust.
+/// The standard exit code of a Rust panic.
 pub(crate) const PANICKED: i32 = 101;
 
-/// Tells the administrator why nothing is done, and returns the code.
+/// Prints `problem` to stderr and returns `code`.
 pub(crate) fn refuse(code: u8, problem: &str) -> u8 {
     eprintln!("{problem}");
     code

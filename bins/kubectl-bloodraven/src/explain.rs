@@ -1,6 +1,6 @@
-//! `explain`: why a planned failover waits, is deferred, was refused or is held, and the next step.
+//! `explain`: shows why a planned failover is waiting, deferred, refused or held, and the next step.
 
-use bloodraven_types::words::EventReason;
+use bloodraven_types::enums::EventReason;
 
 use crate::api::Server;
 use crate::args::Explain;
@@ -8,10 +8,10 @@ use crate::clock;
 use crate::exit;
 use crate::render;
 
-/// Prints the explanation of what is going on now.
+/// Prints the explanation of the group's current state.
 pub(crate) async fn run(server: &Server, options: &Explain) -> anyhow::Result<u8> {
     let group = server.group(&options.group).await?;
-    // A refusal without a block is in an Event only.
+    // A refusal that creates no run is recorded only in an Event.
     let rejected = [EventReason::PlannedFailoverRejected.as_str()];
     let event = server.newest_event(&group, &rejected).await?;
     let now = clock::now();

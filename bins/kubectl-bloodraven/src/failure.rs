@@ -1,50 +1,48 @@
-//! What people are told when the API server did not do what it was asked: its own words, or where it was looked for.
+//! User-facing messages for API server errors: the server's own message, or its address and a hint.
 
 use std::error::Error as _;
 
 use anyhow::anyhow;
 
 /// `401 Unauthorized`.
-const UNKNOWN_LOGIN: u16 = 401;
+const UNAUTHORIZED: u16 = 401;
 
-/// The error of a verb in words for people. `address` is that of the API server.
-pub(crate) fn explained(error: anyhow::Error, address: &str) -> anyhow::Error {
-    let mut doing = Vec::new();
+/// Rewrites an API error in the chain as a user-facing message. `address` is the API server's URL.
+pub(crate) fn explain_api_error(error: anyhow::Error, address: &str) -> anyhow::Error {
+    let mut contexts = Vec::new();
     for cause in error.chain() {
         let Some(failure) = cause.downcast_ref::<kube::Error>() else {
-            doing.push(cause.to_string());
+            contexts.push(cause.to_string());
             continue;
         };
-        let is_unknown = matches!(failure, kube::Error::Api(status) if status.code == UNKNOWN_LOGIN);
-        // An object that is missing is told as one; a kind that is missing by a page that is.
-        let is_undefined =
+        let is_unauthorized = matches!(failure, kube::Error::Api(status) if status.code == UNAUTHORIZED);
+        // A missing object has the reason `NotFound`. A missing CRD returns a plain 404 page without that reason.
+        let is_crd_missing =
             matches!(failure, kube::Error::Api(status) if status.code == 404 && status.reason != "NotFound");
-        let is_silent = matches!(failure, kube::Error::Service(_) | kube::Error::HyperError(_));
-        let advice = if is_unknown {
+        let is_unreachable = matches!(failure, kube::Error::Service(_) | kube::Error::HyperError(_));
+        let advice = if is_unauthorized {
             format!(
-                "the API server {address} does not know your login; renew it: kubectl auth whoami shows whether it is taken"
+                "the API server {address} rejected your credentials; renew them, and verify with: kubectl auth whoami"
             )
-        } else if is_undefined {
+        } else if is_crd_missing {
+            format!("the API server {address} has no MysqlFailoverGroup CRD; the bloodraven Helm chart installs it")
+        } else if is_unreachable {
             format!(
-                "the API server {address} knows no MysqlFailoverGroup; the chart bloodraven installs the definition"
-            )
-        } else if is_silent {
-            format!(
-                "the API server {address} does not answer ({}); see that it runs and is reached from here, or name another one by --context or \
-                 --kubeconfig",
-                told(failure)
+                "the API server {address} is unreachable ({}); check that it is running and reachable from here, or \
+                 select another with --context or --kubeconfig",
+                root_cause(failure)
             )
         } else {
-            told(failure)
+            root_cause(failure)
         };
-        doing.push(advice);
-        return anyhow!(doing.join(": "));
+        contexts.push(advice);
+        return anyhow!(contexts.join(": "));
     }
     error
 }
 
-/// The cause alone: the client's own text has the whole answer in it, or each layer of the connection.
-pub(crate) fn told(failure: &kube::Error) -> String {
+/// The root cause alone. The client's own message includes the whole response or every layer of the connection error.
+pub(crate) fn root_cause(failure: &kube::Error) -> String {
     if let kube::Error::Api(status) = failure {
         return status.message.clone();
     }
@@ -68,7 +66,7 @@ mod tests {
 
     const GROUPS: &str = "GET /apis/shipstream.io/v1alpha1/namespaces/default/mysqlfailovergroups";
 
-    /// A server that does not answer is named, with what to do; one that refuses is quoted, without the whole of its answer.
+    /// An unreachable server is named with a hint. A refusal is quoted without the rest of the response.
     #[tokio::test]
     async fn an_api_server_that_does_not_help_is_told() {
         let closed = std::net::TcpListener::bind("127.0.0.1:0")
@@ -80,15 +78,15 @@ mod tests {
         let cases = [
             (
                 silent,
-                "listing groups: the API server https://a does not answer (Connection refused",
+                "listing groups: the API server https://a is unreachable (Connection refused",
             ),
             (
                 api_server(vec![(GROUPS, refusal(401))]).await,
-                "https://a does not know your login",
+                "https://a rejected your credentials",
             ),
             (
                 api_server(vec![(GROUPS, json!({ "code": 404 }))]).await,
-                "https://a knows no MysqlFailoverGroup",
+                "https://a has no MysqlFailoverGroup CRD",
             ),
             (
                 api_server(vec![(GROUPS, refusal(403))]).await,
@@ -96,7 +94,7 @@ mod tests {
             ),
         ];
         for (server, expected) in cases {
-            let error = explained(server.all_stored(false).await.unwrap_err(), "https://a");
+            let error = explain_api_error(server.all_stored(false).await.unwrap_err(), "https://a");
             let said = format!("{error:#}");
             assert!(said.contains(expected) && !said.contains("Status {"), "{said}");
         }

@@ -6,14 +6,14 @@ use serde_json::{Value, json};
 
 use crate::render::Seen;
 
-/// The run of every fixture.
+/// The run ID in every fixture.
 pub(crate) const RUN: &str = "6f1c2a4e-4b7d-4a1f-9a0e-2d5b8c3f7e10";
 
-/// A stored group that tests change before they read it.
+/// A stored group that tests modify before parsing it.
 #[derive(Clone, Debug)]
 pub(crate) struct Fixture(Value);
 
-/// The moment at which everything is rendered.
+/// The fixed current time for rendering.
 pub(crate) fn now() -> Timestamp {
     "2026-04-20T14:40:00Z".parse().unwrap()
 }
@@ -66,7 +66,7 @@ impl Fixture {
         }))
     }
 
-    /// A run with every part of the record, ended well.
+    /// A successful run with every part of the record set.
     pub(crate) fn succeeded() -> Self {
         let mut fixture = Self::running("Succeeded");
         fixture.0["status"]["activeSite"] = json!("pdx");
@@ -113,7 +113,7 @@ impl Fixture {
         }))
     }
 
-    /// A run that owns nothing yet.
+    /// A run that has not acquired the claim yet.
     pub(crate) fn admitting(phase: &str) -> Self {
         let mut fixture = Self::idle();
         fixture.0["status"]["plannedFailover"] = json!({
@@ -133,7 +133,7 @@ impl Fixture {
         self.merge("plannedFailover", fields)
     }
 
-    /// Changes fields of a field of the status.
+    /// Merges `fields` into one field of the status.
     pub(crate) fn merge(mut self, field: &str, fields: Value) -> Self {
         for (key, value) in fields.as_object().unwrap() {
             self.0["status"][field][key] = value.clone();
@@ -162,7 +162,7 @@ impl Fixture {
         self
     }
 
-    /// The hold of a run that ended in a way that it could not explain.
+    /// Adds the automation hold of a run that ended with `ManualRecoveryRequired`.
     pub(crate) fn held(self) -> Self {
         self.run(json!({ "result": {
             "outcome": "ManualRecoveryRequired", "reason": "ForeignWritable", "completionTime": "2026-04-20T14:32:12Z",
@@ -201,7 +201,7 @@ impl Fixture {
         bloodraven_crd::read(self.value()).unwrap()
     }
 
-    /// The group as the renderer wants it.
+    /// The group, parsed for rendering.
     pub(crate) fn seen(&self) -> Seen {
         crate::api::seen(self.value()).unwrap()
     }

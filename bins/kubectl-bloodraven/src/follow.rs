@@ -1,16 +1,17 @@
-//! Following one's own run from version to version of the group, without a clock or a connection.
+//! Tracks the requested run across versions of the group. Uses no clock and no I/O.
 
 use bloodraven_types::annotation::PLANNED_FAILOVER;
+use bloodraven_types::enums::Phase;
 use bloodraven_types::record::PlannedFailover;
-use bloodraven_types::words::Phase;
 use bloodraven_types::{Group, ObjectUid, RunId, SiteName, Timestamp};
 
 use crate::ending::Ending;
+
 use crate::request::Before;
 
-/// Follows the run that a request brings about.
+/// Tracks the run that a request starts.
 #[derive(Debug)]
-pub(crate) struct Follower {
+pub(crate) struct RunTracker {
     uid: ObjectUid,
     target: SiteName,
     value: String,
@@ -19,30 +20,30 @@ pub(crate) struct Follower {
     last: String,
 }
 
-/// What a version of the group means for the command that waits.
+/// The meaning of one group version for `promote --wait`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Nothing new.
     Quiet,
-    /// Something to print.
+    /// A progress line to print.
     Progress(String),
-    /// The run waits for a cooldown or a hold and is tried again then.
+    /// The run is deferred by a cooldown or a hold, and will be retried.
     Deferred {
-        /// Something to print, when it is new.
+        /// A progress line to print, if it has changed.
         line: Option<String>,
-        /// When it is tried again.
+        /// The time of the next attempt.
         retry: Option<Timestamp>,
     },
     /// The run has ended.
     Ended(Ending),
-    /// The request was taken away and there is no run: it was refused or skipped, and an Event says why.
+    /// The annotation was removed without a run: the request was refused or skipped, and an Event gives the reason.
     Withdrawn,
     /// The run can no longer be followed.
     Lost(String),
 }
 
-impl Follower {
-    /// Follows what the annotation value `value`, written to the object `uid`, brings about.
+impl RunTracker {
+    /// Tracks the run that results from writing the annotation `value` to the object `uid`.
     pub(crate) fn new(uid: ObjectUid, target: SiteName, value: String, before: Before) -> Self {
         Self {
             uid,
@@ -59,19 +60,21 @@ impl Follower {
         self.own
     }
 
-    /// Takes one version in.
+    /// Processes one version of the group.
     pub(crate) fn see(&mut self, group: &Group) -> Step {
         if group.uid != self.uid {
-            return Step::Lost("the group was deleted and made again".to_owned());
+            return Step::Lost("the group was deleted and recreated".to_owned());
         }
         let run = group.run().filter(|run| self.is_own(run));
         let Some(run) = run else {
             if let Some(own) = self.own {
-                return Step::Lost(format!("run {own} was replaced by another before its end was seen"));
+                return Step::Lost(format!(
+                    "run {own} was replaced by another run before its outcome was seen"
+                ));
             }
             let pending = group.annotation(PLANNED_FAILOVER) == Some(self.value.as_str());
             return if pending {
-                self.say("phase: (requested) — waits to be admitted".to_owned())
+                self.say("phase: (requested) — waiting for admission".to_owned())
             } else {
                 Step::Withdrawn
             };
@@ -94,7 +97,7 @@ impl Follower {
         }
     }
 
-    /// Whether the run is the one that the request brought about: a new one, or the deferred one that took the target in.
+    /// Whether `run` results from the request: either a new run, or the deferred run that adopted the new target.
     fn is_own(&self, run: &PlannedFailover) -> bool {
         match self.own {
             Some(own) => run.run_id == own,
@@ -112,7 +115,7 @@ impl Follower {
     }
 }
 
-/// One line for where the run stands.
+/// One line that describes the run's progress.
 fn progress(run: &PlannedFailover) -> String {
     let admission = &run.admission;
     let mut said = Vec::new();
@@ -123,21 +126,22 @@ fn progress(run: &PlannedFailover) -> String {
                 .as_ref()
                 .map(|detail| format!(" ({detail})"))
                 .unwrap_or_default();
-            said.push(format!("waits for {reason}{detail}"));
+            said.push(format!("waiting: {reason}{detail}"));
         }
         if let Some(reason) = admission.defer_reason {
             let retry = admission
                 .retry_time
-                .map(|time| format!(", tried again at {time}"))
+                .map(|time| format!(", next attempt at {time}"))
                 .unwrap_or_default();
             said.push(format!("{reason}{retry}"));
         }
     }
-    // The message of a run that waits repeats the detail.
+    // A waiting run's message repeats the wait detail, which should be printed only once.
     let repeats = |detail: &String| !said.is_empty() && run.message.ends_with(detail);
     if !run.message.is_empty() && !admission.wait_detail.as_ref().is_some_and(repeats) {
         said.push(run.message.clone());
     }
+
     if said.is_empty() {
         return format!("phase: {}", run.phase);
     }

@@ -1,6 +1,6 @@
-//! `ack-planned-failover-hold`: says that the sites were put in order by hand.
+//! `ack-planned-failover-hold`: confirms that the sites have been repaired manually.
 
-use bloodraven_failover::automation_hold;
+use bloodraven_failover::ownership::automation_hold;
 use bloodraven_types::annotation::ACKNOWLEDGE_HOLD;
 use bloodraven_types::{Group, RunId};
 
@@ -8,15 +8,15 @@ use crate::api::{Server, Written};
 use crate::args::AckHold;
 use crate::exit;
 
-/// How often the acknowledgement is tried, when another writer changes the group in between.
+/// The maximum number of attempts when concurrent updates of the group cause conflicts.
 const ATTEMPTS: u32 = 10;
 
-/// Acknowledges the hold that stands.
+/// Acknowledges the current automation hold.
 pub(crate) async fn run(server: &Server, options: &AckHold) -> anyhow::Result<u8> {
     for _ in 0..ATTEMPTS {
         let group = server.group(&options.group).await?;
         let Some(run_id) = held_run(&group) else {
-            eprintln!("no automation hold stands for {}", group.key);
+            eprintln!("{} has no automation hold", group.key);
             return Ok(exit::NOT_STARTED);
         };
         if server
@@ -28,11 +28,12 @@ pub(crate) async fn run(server: &Server, options: &AckHold) -> anyhow::Result<u8
             return Ok(exit::SUCCESS);
         }
     }
-    eprintln!("the group kept changing; nothing was acknowledged");
+    eprintln!("not acknowledged: the group kept changing; try again");
     Ok(exit::UNAVAILABLE)
 }
 
-/// The run whose hold stands: on the status, or carried by the terminal marker alone. A condition alone names none.
+/// The run that caused the automation hold, from the status or the terminal marker. `None` if there is no hold, or only
+/// the condition records it.
 pub(crate) fn held_run(group: &Group) -> Option<RunId> {
     automation_hold::standing(group)?.run_id
 }

@@ -1,8 +1,8 @@
-//! The API server, as claims and deployment holds need it: Leases, and the claim in the status.
+//! API server operations for claims and deployment holds: Leases, and the claim in the status.
 
 use anyhow::{Context, anyhow};
 use bloodraven_crd::{GROUP_LABEL, HOLD_KIND, HOLD_KIND_LABEL, read_hold};
-use bloodraven_failover::hold::HoldWatch;
+use bloodraven_failover::ownership::hold::HoldWatch;
 use bloodraven_types::Group;
 use bloodraven_types::group::ClaimStatus;
 use bloodraven_types::hold::{DeploymentHold, StandingHold};
@@ -16,18 +16,18 @@ use crate::clock;
 
 const MANAGER: &str = "kubectl-bloodraven";
 
-/// What became of the write of a Lease.
+/// The result of writing a Lease.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum LeaseWritten {
-    /// It is stored so.
+    /// The write succeeded, and this is the stored Lease.
     Done(Box<Lease>),
     /// Another writer was first, or the Lease is gone: nothing was written.
     Changed,
 }
 
 impl Server {
-    /// Writes the claim, provided that the object is still the version that was judged. Nothing else of the status is
-    /// touched: a newer version of this program may keep fields there that this one does not know.
+    /// Writes the claim, provided that the object has not changed since it was read. Patches only the claim, because a
+    /// newer release may store status fields that this one does not know.
     pub(crate) async fn write_claim(&self, group: &Group, claim: &ClaimStatus) -> anyhow::Result<Written> {
         let patch = json!({
             "metadata": { "resourceVersion": group.resource_version },
@@ -56,11 +56,11 @@ impl Server {
         }
     }
 
-    /// The namespace in which the controllers of a group are: that of the Lease by which one replica of the topology manager leads. It is made for
-    /// all namespaces or for one.
+    /// Finds the namespace of the controllers that manage namespace `of`, by the topology manager's leader election
+    /// Lease. That Lease covers either one namespace or all of them.
     ///
     /// # Errors
-    /// When there are none in the group's own namespace, and the others cannot be looked at.
+    /// Fails if there is no such Lease in the group's namespace and the other namespaces cannot be listed.
     pub(crate) async fn controllers(&self, of: &str) -> Result<Option<String>, kube::Error> {
         const LEADER: &str = "bloodraven-topology-manager";
         let (mut found, mut unseen) = (Vec::new(), None);
@@ -69,14 +69,14 @@ impl Server {
             match Api::<Lease>::all(self.client()).list(&named).await {
                 Ok(leases) => found.extend(leases.items),
                 Err(error) => {
-                    // The user's rights may be for the group's namespace alone.
+                    // The user may have permissions only in the group's namespace.
                     let own = Api::<Lease>::namespaced(self.client(), of).list(&named).await;
                     found.extend(own.into_iter().flat_map(|leases| leases.items));
                     unseen = Some(error);
                 }
             }
         }
-        // An installation that is gone has left its own behind.
+        // Use the most recently renewed Lease, because an uninstalled release leaves its Lease behind.
         let renewed = |lease: &Lease| lease.spec.as_ref()?.renew_time.as_ref().map(|time| time.0);
         let newest = found.into_iter().max_by_key(renewed);
         match (newest, unseen) {
@@ -95,7 +95,7 @@ impl Server {
         Ok(holds.filter(|hold| hold.is_about(&group.key, &group.uid)).collect())
     }
 
-    /// The same as a decision needs them.
+    /// The group's deployment holds, in the form that the claim logic needs.
     pub(crate) async fn standing_holds(&self, group: &Group) -> anyhow::Result<Vec<StandingHold>> {
         let now = clock::now();
         let holds = self.holds(group).await?;
@@ -103,7 +103,7 @@ impl Server {
         Ok(holds.iter().map(standing).collect())
     }
 
-    /// A Lease; nothing when there is none.
+    /// Fetches a Lease. `None` if it does not exist.
     pub(crate) async fn lease(&self, name: &str) -> anyhow::Result<Option<Lease>> {
         self.leases()
             .get_opt(name)
@@ -111,9 +111,9 @@ impl Server {
             .with_context(|| format!("reading Lease {name}"))
     }
 
-    /// Makes a Lease.
+    /// Creates a Lease.
     pub(crate) async fn create_lease(&self, lease: &Lease) -> anyhow::Result<LeaseWritten> {
-        written(self.leases().create(&params(), lease).await).context("making the Lease")
+        written(self.leases().create(&params(), lease).await).context("creating the Lease")
     }
 
     /// Replaces the version of a Lease that was read.

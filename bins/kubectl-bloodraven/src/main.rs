@@ -1,9 +1,9 @@
-//! kubectl-bloodraven: the administrator's tool. It reads and writes the API server; `runs` alone reads the bus.
+//! kubectl-bloodraven: the administrator's CLI. It uses only the API server, except for `runs`, which reads the bus.
 //!
 //! ```text
 //! status ─► read ─► render(group, now)
-//! claim, hold ─► read ─► judge ─► conditioned write ─► look again: did another one come first?
-//! promote ─► read ─► judge ─► conditioned annotation ─► watch ─► follow ─► exit code by outcome
+//! claim, hold ─► read ─► validate ─► conditional write ─► read again to detect a race
+//! promote ─► read ─► validate ─► conditional annotation ─► watch ─► follow ─► exit code by outcome
 //! ```
 
 mod absent;
@@ -53,7 +53,8 @@ use api::Server;
 use args::{Arguments, Verb};
 
 fn main() -> ExitCode {
-    // A release build would abort after a panic, which printing into a pipe that was closed is too, and leave a core file.
+    // Exit instead of aborting on a panic. A release build would otherwise dump core, even when it only printed to a
+    // closed pipe.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);
@@ -65,7 +66,7 @@ fn main() -> ExitCode {
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
         Err(error) => {
-            // Nothing is left to do when the terminal is gone.
+            // A failure to print cannot be reported anywhere.
             let _ = error.print();
             return ExitCode::from(if error.use_stderr() { exit::USAGE } else { exit::SUCCESS });
         }
@@ -90,11 +91,11 @@ async fn run(arguments: &Arguments) -> anyhow::Result<u8> {
         return runs::run(&arguments.cluster, options).await;
     }
     let server = Server::connect(&arguments.cluster).await?;
-    let done = act(&server, arguments).await;
-    done.map_err(|error| failure::explained(error, server.address()))
+    let done = dispatch(&server, arguments).await;
+    done.map_err(|error| failure::explain_api_error(error, server.address()))
 }
 
-async fn act(server: &Server, arguments: &Arguments) -> anyhow::Result<u8> {
+async fn dispatch(server: &Server, arguments: &Arguments) -> anyhow::Result<u8> {
     match &arguments.verb {
         Verb::Status(options) => status::run(server, options).await,
         Verb::Promote(options) => promote::run(server, options).await,

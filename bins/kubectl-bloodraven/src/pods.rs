@@ -1,6 +1,7 @@
-//! Pods, and the few fields of theirs that the plugin reads.
+//! Pods, limited to the few fields that the plugin reads.
 //!
-//! They are read as JSON: the whole type is several hundred others, and the code that reads them is built anew for each program.
+//! Pods are read as JSON. The full type pulls in several hundred others, whose deserializers would be compiled into
+//! each binary.
 
 use k8s_openapi::api::core::v1;
 use kube::api::{ApiResource, DynamicObject, ListParams};
@@ -9,7 +10,7 @@ use serde_json::Value;
 
 use crate::api::Server;
 
-/// A pod as the API server has it.
+/// A pod as returned by the API server.
 pub(crate) struct Pod(DynamicObject);
 
 /// The pods of a namespace.
@@ -19,22 +20,23 @@ pub(crate) async fn list(server: &Server, namespace: &str, params: &ListParams) 
 }
 
 impl Pod {
-    /// The value of one of its labels.
+    /// The value of a label.
     pub(crate) fn label(&self, key: &str) -> Option<&str> {
         self.0.labels().get(key).map(String::as_str)
     }
 
-    /// Whether it was deleted and has not ended yet.
+    /// Whether the pod has been deleted but has not terminated yet.
     pub(crate) const fn is_terminating(&self) -> bool {
         self.0.metadata.deletion_timestamp.is_some()
     }
 
-    /// The names of the Secrets that are volumes of it.
+    /// The names of the Secrets that the pod mounts as volumes.
     pub(crate) fn secrets(&self) -> impl Iterator<Item = &str> {
         items(&self.0.data, "/spec/volumes").filter_map(|volume| volume.pointer("/secret/secretName")?.as_str())
     }
 
-    /// Whether a container turns a boolean flag of Dragonfly on. Not known when the flags may come from a file, a script or `envFrom`.
+    /// Whether a container enables a boolean Dragonfly flag. `None` if flags may come from a file, a script or
+    /// `envFrom`.
     pub(crate) fn sets_dragonfly_flag(&self, flag: &str) -> Option<bool> {
         let is_on = |value: &str| ["true", "t", "yes", "y", "1"].contains(&value.to_lowercase().as_str());
         let mut is_certain = true;
@@ -63,7 +65,7 @@ impl Pod {
         is_certain.then_some(false)
     }
 
-    /// Whether a container's name, or a word that it is started with, ends with the name of the program.
+    /// Whether a container's name, command or argument ends with `program`.
     pub(crate) fn runs(&self, program: &str) -> bool {
         items(&self.0.data, "/spec/containers").any(|container| {
             let words = items(container, "/command").chain(items(container, "/args"));
@@ -88,7 +90,7 @@ mod tests {
         Pod(serde_json::from_value(json!({ "metadata": {}, "spec": spec })).unwrap())
     }
 
-    /// A program is found by its container's name, its command or an argument, and not by its image.
+    /// A component is matched by container name, command or argument, but not by image.
     #[test]
     fn a_program_is_found_however_it_is_started() {
         let cases = [
@@ -109,7 +111,7 @@ mod tests {
         }
     }
 
-    /// A flag of Dragonfly is found in each of its spellings, and is unknown where the pod does not show all flags.
+    /// Every spelling of a Dragonfly flag is recognized. The result is unknown if the pod spec does not show all flags.
     #[test]
     fn a_dragonfly_flag_is_read_in_every_spelling() {
         for (container, expected) in [
@@ -131,7 +133,7 @@ mod tests {
         }
     }
 
-    /// Of the volumes only Secrets count, and a pod may have none.
+    /// Only Secret volumes are listed, and a pod may have none.
     #[test]
     fn secrets_are_those_of_its_volumes() {
         let volumes = json!([{ "name": "a", "emptyDir": {} }, { "name": "b", "secret": { "secretName": "tls" } }]);

@@ -1,7 +1,7 @@
-//! `prepare`: brings a group's MySQL servers to what a failover needs.
+//! `prepare`: configures a group's MySQL servers for failover.
 //!
 //! ```text
-//! read ─► needs, steps ─► show ─► confirm ─► take the group's claim ─► carry out ─► give it back ─► read again: what is left?
+//! read ─► plan ─► show ─► confirm ─► acquire the claim ─► execute ─► release the claim ─► report remaining findings
 //! ```
 //!
 //! No planned failover, repair or recovery acts on the sites while the claim is held.
@@ -10,9 +10,9 @@ use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use bloodraven_failover::claimant::{self, Claimant};
+use bloodraven_failover::ownership::claimant::{self, Claimant};
 use bloodraven_failover::planned::unknown_site;
-use bloodraven_setup::{Act, Finding, Need, Step, Survey, needs, steps};
+use bloodraven_prerequisites::{Act, Finding, Need, Step, Survey, needs, steps};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{ConfigDuration, Group, SiteName};
 
@@ -28,28 +28,28 @@ use crate::servers::certificates;
 use crate::servers::passwords::{self, Known};
 use crate::servers::reach::{Sites, reach};
 
-/// How long the claim is waited for.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// How long what was set up may take until it shows: a guard begins to watch within a second or two.
-const SETTLED: Duration = Duration::from_secs(5);
-/// Pause between two attempts.
-const INTERVAL: Duration = Duration::from_millis(500);
-/// After how long the claim lapses when this program is killed. Each step renews it.
-const CLAIM: ConfigDuration = ConfigDuration::seconds(1800);
-/// The status of a group that controllers look after is not older.
-const FRESH: Duration = Duration::from_secs(60);
+/// How long to wait for the claim.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to wait for changes to take effect. A guard becomes active within a second or two.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause between attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The claim expires after this time if the process is killed. Each step renews it.
+const CLAIM_TTL: ConfigDuration = ConfigDuration::seconds(1800);
+/// A status newer than this means that controllers are managing the group.
+const MAX_STATUS_AGE: Duration = Duration::from_secs(60);
 
-/// Shows what is missing, and does it.
+/// Prints the plan and, after confirmation, executes it.
 pub(crate) async fn run(server: &Server, options: &Prepare) -> anyhow::Result<u8> {
     let group = server.group(&options.group).await?;
-    if let Some(problem) = misuse(&group, options) {
+    if let Some(problem) = usage_error(&group, options) {
         return Ok(refuse(exit::USAGE, &problem));
     }
     let known = passwords::accounts(server, &options.accounts).await?;
     let Some(login) = passwords::administrator(server, &options.access).await? else {
         return Ok(refuse(
             exit::USAGE,
-            "name an administrator's login: --user, or --secret with a Secret's name",
+            "pass a MySQL administrator's credentials with --user or --secret",
         ));
     };
     let mut sites = reach(&group, &options.access, &login, &known).await?;
@@ -57,32 +57,32 @@ pub(crate) async fn run(server: &Server, options: &Prepare) -> anyhow::Result<u8
         print!("{}", render::findings(&sites.unread));
         return Ok(refuse(
             exit::UNAVAILABLE,
-            "nothing was done: every server has to be there, since some steps are for all at once",
+            "nothing was changed: every server must be reachable, because some steps apply to all of them together",
         ));
     }
-    let found = judge(&group, &sites, &known, options);
+    let found = find_needs(&group, &sites, &known, options);
     let plan = steps(&found);
-    show(&found, &plan);
+    print_plan(&found, &plan);
     let certificates = certificates::plan(server, &group, options, &mut sites).await;
     print!("{}", certificates.shown(options.dry_run)?);
     if plan.is_empty() && certificates.is_empty() {
-        return Ok(ending(&found));
+        return Ok(report_remaining(&found));
     }
     if options.dry_run {
         println!("nothing was changed (--dry-run)");
         return Ok(exit::SUCCESS);
     }
-    if !options.yes && !confirmed()? {
+    if !options.yes && !ask_confirmation()? {
         return Ok(refuse(exit::NOT_STARTED, "nothing was changed"));
     }
     let are_certified = certificates.apply(server).await;
     let code = if plan.is_empty() {
-        ending(&found)
+        report_remaining(&found)
     } else {
-        match change(server, options, &group, &mut sites, &known, &plan).await? {
+        match apply_plan(server, options, &group, &mut sites, &known, &plan).await? {
             Ok(left) => {
-                println!("\ndone; what is left:");
-                ending(&left)
+                println!("\ndone; remaining findings:");
+                report_remaining(&left)
             }
             Err(problem) => refuse(exit::NOT_STARTED, &format!("no server was changed: {problem}")),
         }
@@ -90,8 +90,9 @@ pub(crate) async fn run(server: &Server, options: &Prepare) -> anyhow::Result<u8
     Ok(if are_certified { code } else { exit::NOT_STARTED })
 }
 
-/// Carries the steps out under the group's claim, and looks again at what is left; says who has the claim when it is not to be had.
-async fn change(
+/// Executes the plan under the group's claim and returns the remaining needs. The inner error says who holds the claim
+/// if it cannot be acquired.
+async fn apply_plan(
     server: &Server,
     options: &Prepare,
     group: &Group,
@@ -103,7 +104,7 @@ async fn change(
         kind: ClaimKind::Bootstrap,
         owner: "kubectl-bloodraven-prepare".to_owned(),
         site: None,
-        ttl: Some(CLAIM),
+        ttl: Some(CLAIM_TTL),
     };
     if let Some(problem) = claim(server, &options.group, &claimant).await? {
         return Ok(Err(problem));
@@ -115,17 +116,17 @@ async fn change(
     let started = Instant::now();
     loop {
         sites.read(group, known).await?;
-        let left = judge(group, sites, known, options);
-        let is_amiss = |need: &Need| need.finding.severity == bloodraven_setup::Severity::Error;
-        if !left.iter().any(is_amiss) || started.elapsed() > SETTLED {
+        let left = find_needs(group, sites, known, options);
+        let is_error = |need: &Need| need.finding.severity == bloodraven_prerequisites::Severity::Error;
+        if !left.iter().any(is_error) || started.elapsed() > SETTLE_TIMEOUT {
             return Ok(Ok(left));
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// What is wrong with the arguments themselves.
-fn misuse(group: &Group, options: &Prepare) -> Option<String> {
+/// Returns an error message if the arguments are invalid.
+fn usage_error(group: &Group, options: &Prepare) -> Option<String> {
     let named = options.primary.as_deref().map(SiteName::new);
     if let Some(named) = named.filter(|named| group.site(named).is_none()) {
         return Some(format!("--primary: {}", unknown_site(group, &named)));
@@ -133,8 +134,8 @@ fn misuse(group: &Group, options: &Prepare) -> Option<String> {
     options.replication.problem().map(str::to_owned)
 }
 
-/// What the servers lack.
-fn judge(group: &Group, sites: &Sites, known: &Known, options: &Prepare) -> Vec<Need> {
+/// Finds the requirements that the servers do not meet.
+fn find_needs(group: &Group, sites: &Sites, known: &Known, options: &Prepare) -> Vec<Need> {
     needs(&Survey {
         group,
         logins: &known.logins,
@@ -142,19 +143,19 @@ fn judge(group: &Group, sites: &Sites, known: &Known, options: &Prepare) -> Vec<
         refused: &sites.refused,
         named: options.primary.as_deref().map(SiteName::new).as_ref(),
         replication_tls: options.replication.tls().as_ref(),
-        looked_after: is_looked_after(group),
+        is_managed: is_managed(group),
     })
 }
 
-/// Whether controllers look at the sites now.
-pub(crate) fn is_looked_after(group: &Group) -> bool {
+/// Whether controllers are currently probing the sites.
+pub(crate) fn is_managed(group: &Group) -> bool {
     let now = clock::now();
     let seen = group.status.sites.iter().filter_map(|site| site.last_seen);
-    seen.max().is_some_and(|seen| now.since(seen) < FRESH)
+    seen.max().is_some_and(|seen| now.since(seen) < MAX_STATUS_AGE)
 }
 
-/// What is found, and the statements.
-fn show(found: &[Need], plan: &[Step]) {
+/// Prints the findings and the statements that fix them.
+fn print_plan(found: &[Need], plan: &[Step]) {
     let findings: Vec<Finding> = found
         .iter()
         .filter(|need| !need.steps.is_empty())
@@ -168,7 +169,7 @@ fn show(found: &[Need], plan: &[Step]) {
         println!("{place}: {}", finding.detail);
     }
     if !plan.is_empty() {
-        println!("\nwhat is done about it, in this order:");
+        println!("\nplanned steps, in order:");
     }
     for (number, step) in (1_u32..).zip(plan) {
         print!("{}", shown(number, step));
@@ -184,27 +185,27 @@ fn shown(number: u32, step: &Step) -> String {
                 .collect(),
         ),
         Act::Logged(statements) => (
-            ", from where its followers get it".to_owned(),
+            ", replicated from there to its replicas".to_owned(),
             statements.iter().map(|sql| sql.shown()).collect(),
         ),
         Act::Opened(statements) => {
             let own = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
             let inner = statements.iter().map(|sql| sql.shown()).collect();
             (
-                ", which is open for administrators alone meanwhile".to_owned(),
+                ", temporarily writable for administrators only".to_owned(),
                 [own(&[UNLOGGED]), own(&OPEN), inner, own(&CLOSE)].concat(),
             )
         }
-        Act::WatchViolations => (": watch writes for statements that GTIDs forbid".to_owned(), Vec::new()),
+        Act::WatchViolations => (
+            ": watch for statements that violate GTID consistency".to_owned(),
+            Vec::new(),
+        ),
         Act::AwaitNoAnonymous => (
-            ": wait for the end of transactions without a GTID".to_owned(),
+            ": wait for transactions without a GTID to finish".to_owned(),
             Vec::new(),
         ),
-        Act::AwaitApplied { source, .. } => (
-            format!(": wait until it has applied what {source} has written"),
-            Vec::new(),
-        ),
-        Act::AwaitReplication => (": wait until it replicates".to_owned(), Vec::new()),
+        Act::AwaitApplied { source, .. } => (format!(": wait until it has caught up with {source}"), Vec::new()),
+        Act::AwaitReplication => (": wait for replication to start".to_owned(), Vec::new()),
     };
     let mut text = format!("{number:>3}. {}{title}\n", step.site);
     for line in lines {
@@ -213,28 +214,28 @@ fn shown(number: u32, step: &Step) -> String {
     text
 }
 
-/// What is left, and the exit code.
-fn ending(left: &[Need]) -> u8 {
+/// Prints the remaining findings and returns the exit code.
+fn report_remaining(left: &[Need]) -> u8 {
     let findings: Vec<Finding> = left.iter().map(|need| need.finding.clone()).collect();
     print!("{}", render::findings(&sorted(findings)));
     let is_done = left
         .iter()
-        .all(|need| need.finding.severity == bloodraven_setup::Severity::Note);
+        .all(|need| need.finding.severity == bloodraven_prerequisites::Severity::Note);
     if is_done { exit::SUCCESS } else { exit::NOT_STARTED }
 }
 
-/// The worst first, else as found.
+/// Sorts findings by severity, most severe first, and otherwise keeps their order.
 pub(crate) fn sorted(mut findings: Vec<Finding>) -> Vec<Finding> {
     findings.sort_by_key(|finding| finding.severity);
     findings
 }
 
-fn confirmed() -> anyhow::Result<bool> {
+fn ask_confirmation() -> anyhow::Result<bool> {
     if !std::io::stdin().is_terminal() {
-        eprintln!("there is no terminal to ask for a confirmation; --yes gives it");
+        eprintln!("cannot ask for confirmation without a terminal; pass --yes");
         return Ok(false);
     }
-    print!("\ndo it? [y/N] ");
+    print!("\napply these changes? [y/N] ");
     std::io::stdout().flush()?;
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer).context("reading the answer")?;
@@ -258,21 +259,23 @@ async fn carry_out(
     for (number, step) in (1_u32..).zip(plan) {
         println!("step {number} of {} at {}", plan.len(), step.site);
         if let Some(problem) = claim(server, &options.group, claimant).await? {
-            anyhow::bail!("stopped before step {number}, since a run or another program has the sites: {problem}");
+            anyhow::bail!(
+                "stopped before step {number} because a failover or another operation holds the claim: {problem}"
+            );
         }
-        // Nothing is changed for as long as it is only watched, which may be a day.
+        // Release the claim while watching: the step changes nothing and may take a day.
         if step.act == Act::WatchViolations {
             give_back(server, &options.group, Kind::Bootstrap, claimant).await?;
         }
         let done = work.carry_out(step).await;
         done.with_context(|| {
-            format!("step {number} failed; those before it stand, and running this again goes on from there")
+            format!("step {number} failed; earlier steps remain applied, and running prepare again resumes from here")
         })?;
     }
     Ok(())
 }
 
-/// Takes the claim, or renews it; says who has it when it is not to be had. A repair gives it back soon.
+/// Acquires or renews the claim. Retries because a repair holds it only briefly, and returns the reason on timeout.
 async fn claim(server: &Server, name: &str, claimant: &Claimant) -> anyhow::Result<Option<String>> {
     let started = Instant::now();
     loop {
@@ -287,9 +290,9 @@ async fn claim(server: &Server, name: &str, claimant: &Claimant) -> anyhow::Resu
             }
             Err(problem) => problem.to_string(),
         };
-        if started.elapsed() > PATIENCE {
+        if started.elapsed() > CLAIM_TIMEOUT {
             return Ok(Some(problem));
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }

@@ -1,11 +1,11 @@
-//! `promote`: checks, asks, and follows the run to its end.
+//! `promote`: validates and requests a planned failover, and optionally waits for it to complete.
 
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest};
-use bloodraven_types::words::EventReason;
+use bloodraven_types::enums::EventReason;
 use bloodraven_types::{Group, Timestamp};
 use futures::{Stream, StreamExt};
 
@@ -14,17 +14,18 @@ use crate::args::Promote;
 use crate::clock;
 use crate::ending::Ending;
 use crate::exit::{self, refuse};
-use crate::follow::{Follower, Step};
-use crate::request::{Decision, compose, judge};
+use crate::follow::{RunTracker, Step};
+use crate::render::cache_problem;
+use crate::request::{Decision, compose, validate_request};
 
-/// How often the request is judged anew, when another writer changes the group in between.
+/// The maximum number of attempts when concurrent updates of the group cause conflicts.
 const ATTEMPTS: u32 = 10;
-/// How long to look for the Event that says why a request was refused: Events are best effort and may never come.
-const EVENT_PATIENCE: Duration = Duration::from_secs(3);
-/// How often to look for it.
-const EVENT_INTERVAL: Duration = Duration::from_millis(100);
+/// How long to wait for the Event that explains a refusal. Events are best effort and may never arrive.
+const EVENT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often to poll for that Event.
+const EVENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Asks for a planned failover and says what became of it by the exit code.
+/// Requests a planned failover. The exit code reports the outcome.
 pub(crate) async fn run(server: &Server, options: &Promote) -> anyhow::Result<u8> {
     let request = match compose(
         &options.site,
@@ -45,17 +46,17 @@ pub(crate) async fn run(server: &Server, options: &Promote) -> anyhow::Result<u8
             return Ok(refuse(exit::USAGE, &server.absent(&options.group).await));
         };
         let group = bloodraven_crd::read(stored)?;
-        let (value, before) = match judge(&group, &request) {
+        let (value, before) = match validate_request(&group, &request) {
             Decision::Ask { value, before } => (value, before),
             Decision::AlreadyActive => {
                 println!(
-                    "{} is the active site of {} already; nothing was asked for",
+                    "{} is already the active site of {}; no failover was requested",
                     request.target, group.key
                 );
                 return Ok(exit::SUCCESS);
             }
             Decision::Unusable(problem) => return Ok(refuse(exit::USAGE, &problem)),
-            Decision::NotNow(problem) => return Ok(refuse(exit::NOT_STARTED, &format!("not asked for: {problem}"))),
+            Decision::NotNow(problem) => return Ok(refuse(exit::NOT_STARTED, &format!("not requested: {problem}"))),
         };
         let waiting = if options.wait {
             Some(Waiting::begin(server, &group, options).await?)
@@ -67,35 +68,36 @@ pub(crate) async fn run(server: &Server, options: &Promote) -> anyhow::Result<u8
             (Written::Done, None) => {
                 let name = &group.key.name;
                 println!(
-                    "asked {} for {value}; follow it with: kubectl bloodraven status {name}",
+                    "requested a planned failover of {} to {value}; follow it with: kubectl bloodraven status {name}",
                     group.key
                 );
                 return Ok(exit::SUCCESS);
             }
             (Written::Done, Some(waiting)) => {
-                let follower = Follower::new(group.uid.clone(), request.target.clone(), value, before);
+                let tracker = RunTracker::new(group.uid.clone(), request.target.clone(), value, before);
                 return tokio::select! {
-                    code = waiting.follow(server, &group, follower, options.timeout) => code,
-                    Ok(()) = tokio::signal::ctrl_c() => Ok(refuse(exit::UNFINISHED, &left_alone(&group))),
+                    code = waiting.follow(server, &group, tracker, options.timeout) => code,
+                    Ok(()) = tokio::signal::ctrl_c() => Ok(refuse(exit::UNFINISHED, &detached_message(&group))),
                 };
             }
         }
     }
     Ok(refuse(
         exit::UNAVAILABLE,
-        "the group kept changing; nothing was asked for",
+        "not requested: the group kept changing; try again",
     ))
 }
 
-/// What Ctrl-C and `--timeout` mean for the failover: nothing.
-fn left_alone(group: &Group) -> String {
+/// The message for Ctrl-C and `--timeout`, neither of which affects the failover.
+fn detached_message(group: &Group) -> String {
     let name = &group.key.name;
     format!(
-        "not followed any more; the failover goes on: kubectl bloodraven status {name} shows it, and kubectl bloodraven cancel {name} withdraws it while it waits"
+        "stopped waiting, but the failover continues. Check it with kubectl bloodraven status {name}, or cancel it \
+         before it starts with kubectl bloodraven cancel {name}"
     )
 }
 
-/// What is prepared before the request is written, so that nothing that follows from it is missed.
+/// The watch and the Event baseline. Both are set up before the request is written, so that no update is missed.
 struct Waiting {
     versions: Versions,
     event: Option<NewestEvent>,
@@ -108,11 +110,11 @@ impl Waiting {
         let mut versions: Versions = Box::pin(server.versions(&options.group));
         let first = tokio::time::timeout(options.timeout, versions.next()).await;
         first
-            .context("the API server did not answer the watch")?
+            .context("the API server did not respond to the watch request")?
             .context("the watch ended")??;
         Ok(Self {
             versions,
-            event: server.newest_event(group, &refusals()).await?,
+            event: server.newest_event(group, &refusal_reasons()).await?,
         })
     }
 
@@ -121,37 +123,37 @@ impl Waiting {
         mut self,
         server: &Server,
         group: &Group,
-        mut follower: Follower,
+        mut tracker: RunTracker,
         timeout: Duration,
     ) -> anyhow::Result<u8> {
         let start = Instant::now();
         loop {
             let left = timeout.saturating_sub(start.elapsed());
             let Ok(version) = tokio::time::timeout(left, self.versions.next()).await else {
-                let run = follower
+                let run = tracker
                     .run_id()
                     .map_or_else(|| "the request".to_owned(), |id| format!("run {id}"));
                 return Ok(refuse(
                     exit::UNFINISHED,
-                    &format!("{run} has not ended within {timeout:?}, and is {}", left_alone(group)),
+                    &format!("{run} did not finish within {timeout:?}; {}", detached_message(group)),
                 ));
             };
             let Some(seen) = version.context("the watch ended")?? else {
                 return Ok(refuse(exit::UNAVAILABLE, "the group was deleted"));
             };
-            // The watch began before the request, so the version that was judged may come once more.
+            // The watch started before the request, so it may deliver the version that was already validated.
             if seen.resource_version == group.resource_version {
                 continue;
             }
-            match follower.see(&seen) {
+            match tracker.see(&seen) {
                 Step::Quiet => {}
-                Step::Progress(line) => say(start, &line),
+                Step::Progress(line) => print_progress(start, &line),
                 Step::Deferred { line, retry } => {
-                    line.iter().for_each(|line| say(start, line));
-                    if !within(retry, timeout.saturating_sub(start.elapsed())) {
+                    line.iter().for_each(|line| print_progress(start, line));
+                    if !is_retry_within(retry, timeout.saturating_sub(start.elapsed())) {
                         let problem = format!(
-                            "the run is deferred for longer than --timeout, and is {}",
-                            left_alone(group)
+                            "the run is deferred for longer than --timeout; {}",
+                            detached_message(group)
                         );
                         return Ok(refuse(exit::UNFINISHED, &problem));
                     }
@@ -163,29 +165,29 @@ impl Waiting {
         }
     }
 
-    /// The annotation is gone and there is no run: an Event says why, which may come a little later.
+    /// Reports a request that was removed without a run. The Event with the reason may arrive slightly later.
     async fn withdrawn(&self, server: &Server, group: &Group, start: Instant) -> anyhow::Result<u8> {
         let asked = Instant::now();
         let found = loop {
-            let newest = server.newest_event(group, &refusals()).await?;
+            let newest = server.newest_event(group, &refusal_reasons()).await?;
             let newest = newest.filter(|event| Some(event) != self.event.as_ref());
-            if newest.is_some() || asked.elapsed() > EVENT_PATIENCE {
+            if newest.is_some() || asked.elapsed() > EVENT_TIMEOUT {
                 break newest;
             }
-            tokio::time::sleep(EVENT_INTERVAL).await;
+            tokio::time::sleep(EVENT_POLL_INTERVAL).await;
         };
         let Some(event) = found else {
-            say(start, "the request was removed and no Event says why");
+            print_progress(start, "the request was removed, and no Event gives the reason");
             return Ok(exit::NOT_STARTED);
         };
-        say(start, &format!("{}: {}", event.reason, event.message));
+        print_progress(start, &format!("{}: {}", event.reason, event.message));
         let skipped = event.reason == EventReason::PlannedFailoverSkipped.as_str();
         Ok(if skipped { exit::SUCCESS } else { exit::NOT_STARTED })
     }
 }
 
-/// The Events that end a request without a run.
-fn refusals() -> [&'static str; 2] {
+/// The reasons of the Events that end a request without a run.
+fn refusal_reasons() -> [&'static str; 2] {
     [
         EventReason::PlannedFailoverRejected.as_str(),
         EventReason::PlannedFailoverSkipped.as_str(),
@@ -204,17 +206,20 @@ fn finish(start: Instant, group: &Group, ending: &Ending) -> u8 {
     } else {
         format!(" — {message}")
     };
-    say(start, &format!("{by}{ending}{said}"));
+    print_progress(start, &format!("{by}{ending}{said}"));
     for warning in &ending.warnings {
-        say(start, &format!("warning: {warning}"));
+        print_progress(start, &format!("warning: {warning}"));
+    }
+    if let Some(problem) = group.run().and_then(cache_problem) {
+        print_progress(start, &format!("warning: {problem}"));
     }
     ending.exit_code()
 }
 
-fn within(retry: Option<Timestamp>, left: Duration) -> bool {
+fn is_retry_within(retry: Option<Timestamp>, left: Duration) -> bool {
     retry.is_some_and(|retry| retry.since(clock::now()) < left)
 }
 
-fn say(start: Instant, line: &str) {
+fn print_progress(start: Instant, line: &str) {
     println!("[{:>7.3}s] {line}", start.elapsed().as_secs_f64());
 }

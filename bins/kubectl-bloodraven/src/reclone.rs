@@ -1,6 +1,7 @@
-//! `reclone`: asks for a site's data to be replaced. The topology manager judges the request again, by live answers.
+//! `reclone`: requests that a site's data be replaced. The topology manager validates the request again against the
+//! live servers.
 
-use bloodraven_failover::reclone::{Asked, judge};
+use bloodraven_failover::repair::reclone::{Asked, judge};
 use bloodraven_types::RecloneRequest;
 use bloodraven_types::annotation::RECLONE_SITE;
 
@@ -8,10 +9,10 @@ use crate::api::{Server, Written};
 use crate::args::Reclone;
 use crate::exit;
 
-/// How often the request is written, when another writer changes the group in between.
+/// The maximum number of attempts when concurrent updates of the group cause conflicts.
 const ATTEMPTS: u32 = 10;
 
-/// Writes the annotation unless the record speaks against it.
+/// Writes the annotation unless the group's status rules out the reclone.
 pub(crate) async fn run(server: &Server, options: &Reclone) -> anyhow::Result<u8> {
     let request = match compose(options) {
         Ok(request) => request,
@@ -25,11 +26,11 @@ pub(crate) async fn run(server: &Server, options: &Reclone) -> anyhow::Result<u8
         match judge(&group, &request, "") {
             Asked::Begin | Asked::Wait(_) => {}
             Asked::UnderWay => {
-                println!("site {} is being recloned already", request.site);
+                println!("site {} is already being recloned", request.site);
                 return Ok(exit::SUCCESS);
             }
             Asked::Refuse(why) => {
-                eprintln!("not asked for: {why}");
+                eprintln!("not requested: {why}");
                 return Ok(exit::NOT_STARTED);
             }
         }
@@ -39,17 +40,17 @@ pub(crate) async fn run(server: &Server, options: &Reclone) -> anyhow::Result<u8
             == Written::Done
         {
             println!(
-                "asked for a reclone of site {} of {}; follow it with: kubectl bloodraven status {}",
+                "requested a reclone of site {} of {}; follow it with: kubectl bloodraven status {}",
                 request.site, group.key, group.key.name
             );
             return Ok(exit::SUCCESS);
         }
     }
-    eprintln!("the group kept changing; nothing was asked for");
+    eprintln!("not requested: the group kept changing; try again");
     Ok(exit::UNAVAILABLE)
 }
 
-/// The request that the arguments make, read back through the annotation's grammar so that nothing else is ever written.
+/// Builds the request by parsing it with the annotation's grammar, so that an invalid value is never written.
 fn compose(options: &Reclone) -> Result<RecloneRequest, String> {
     let consent = match &options.gtid_prefix {
         Some(prefix) => format!("gtidPrefix={prefix}"),

@@ -1,42 +1,42 @@
-//! Whether a planned failover may be asked for, judged from one read of the group before anything is written.
+//! Validates a planned failover request against one read of the group, before anything is written.
 
-use bloodraven_failover::automation_hold;
+use bloodraven_failover::ownership::automation_hold;
 use bloodraven_failover::planned::unknown_site;
 use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest};
-use bloodraven_types::words::{Phase, SiteRole};
+use bloodraven_types::enums::{Phase, SiteRole};
 use bloodraven_types::{Group, PlannedFailover, RunId, SiteName};
 
 use crate::ending::Ending;
 
-/// What to do with the request.
+/// The result of validating a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Decision {
-    /// Write this value; the run to come is another one than `before`, or the deferred one with a new target.
+    /// Write the annotation. This starts a new run, or gives the deferred run a new target.
     Ask {
         /// The annotation's value.
         value: String,
         /// The latest run before the request.
         before: Before,
     },
-    /// The target is the active site: there is nothing to ask for.
+    /// The target is already the active site.
     AlreadyActive,
-    /// The request makes no sense for this group; nothing can cure it.
+    /// The request is invalid for this group, and retrying would not help.
     Unusable(String),
-    /// The group does not take a request now.
+    /// The group cannot accept a request at the moment.
     NotNow(String),
 }
 
 /// The latest run before a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Before {
-    /// Its id.
+    /// The run's ID.
     pub(crate) run_id: Option<RunId>,
-    /// Whether it waits and takes the new request as its own (PF-REQ-07, X-BUSY-01).
+    /// Whether the run is deferred and will adopt the new request (PF-REQ-07, X-BUSY-01).
     pub(crate) deferred: bool,
 }
 
-/// Judges a request. The same is judged again at admission: this only spares the user a detour.
-pub(crate) fn judge(group: &Group, request: &PlannedFailoverRequest) -> Decision {
+/// Validates a request. Admission repeats these checks; they run here only to fail early.
+pub(crate) fn validate_request(group: &Group, request: &PlannedFailoverRequest) -> Decision {
     let Some(site) = group.site(&request.target) else {
         return Decision::Unusable(format!("{}: {}", group.key, unknown_site(group, &request.target)));
     };
@@ -53,7 +53,8 @@ pub(crate) fn judge(group: &Group, request: &PlannedFailoverRequest) -> Decision
     if let Some(standing) = automation_hold::standing(group) {
         return Decision::NotNow(match standing.run_id {
             Some(run_id) => format!(
-                "automation is held since run {run_id} ended; resolve it, then: kubectl bloodraven ack-planned-failover-hold {}",
+                "automation is held since run {run_id} ended; repair the sites, then run: kubectl bloodraven \
+                 ack-planned-failover-hold {}",
                 group.key.name
             ),
             None => automation_hold::described(None),
@@ -63,13 +64,14 @@ pub(crate) fn judge(group: &Group, request: &PlannedFailoverRequest) -> Decision
         return Decision::NotNow(format!("another request is pending: {pending:?}"));
     }
     let run = group.run().filter(|_| Ending::of(group).is_none());
-    if let Some(run) = run.filter(|run| run.phase != Phase::Deferred && !ends_its_wait(run, request)) {
+    if let Some(run) = run.filter(|run| run.phase != Phase::Deferred && !is_end_blockers_upgrade(run, request)) {
         return Decision::NotNow(format!(
-            "run {} to {} is under way (phase {})",
+            "run {} to {} is in progress (phase {})",
             run.run_id, run.target_site, run.phase
         ));
     }
-    // The observed active site lags a failover by a poll; where the failover record disagrees, admission looks live.
+    // The observed active site lags a failover by one poll. If the failover record disagrees, let admission check the
+    // live servers.
     let last = group.status.last_failover.as_ref();
     let recorded = last.is_none_or(|last| last.target == request.target);
     if group.status.active_site.as_ref() == Some(&request.target) && recorded {
@@ -85,8 +87,8 @@ pub(crate) fn judge(group: &Group, request: &PlannedFailoverRequest) -> Decision
     }
 }
 
-/// Whether the request makes a run that waits in admission wait no longer for what is in the fence's way.
-fn ends_its_wait(run: &PlannedFailover, request: &PlannedFailoverRequest) -> bool {
+/// Whether the request only adds `--end-blockers` to a run that is waiting in admission.
+fn is_end_blockers_upgrade(run: &PlannedFailover, request: &PlannedFailoverRequest) -> bool {
     let same_target = run.phase == Phase::Admitting && run.target_site == request.target;
     let same_wait = request
         .max_lag_wait
@@ -94,7 +96,7 @@ fn ends_its_wait(run: &PlannedFailover, request: &PlannedFailoverRequest) -> boo
     same_target && same_wait && request.end_blockers && !run.settings.end_blockers
 }
 
-/// The request that the arguments make, read back through the annotation's grammar so that nothing else is ever written.
+/// Builds the request by parsing it with the annotation's grammar, so that an invalid value is never written.
 pub(crate) fn compose(
     target: &str,
     max_lag_wait: Option<&str>,
@@ -108,7 +110,7 @@ pub(crate) fn compose(
     }
     let request = PlannedFailoverRequest::parse(&value).map_err(|error| error.to_string())?;
     if request.target != SiteName::new(target) {
-        return Err(format!("{target:?} is no site name"));
+        return Err(format!("{target:?} is not a valid site name"));
     }
     Ok(request)
 }

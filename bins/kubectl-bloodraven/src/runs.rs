@@ -1,4 +1,4 @@
-//! `runs`: what the bus knows of a group's runs. It needs no API server.
+//! `runs`: shows a group's runs from the messages on the bus. Does not need the API server.
 
 use std::time::{Duration, Instant};
 
@@ -10,12 +10,12 @@ use crate::args::{Cluster, Runs};
 use crate::exit;
 use crate::render::{runs, story};
 
-/// How long the bus may take to answer.
-const ANSWER_BUDGET: Duration = Duration::from_secs(5);
-/// Pause between two looks.
-const INTERVAL: Duration = Duration::from_millis(20);
+/// How long to wait for the bus connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often to check the connection.
+const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Lists the runs of the group, or tells the story of one.
+/// Lists the group's runs, or prints the history of one.
 pub(crate) async fn run(cluster: &Cluster, options: &Runs) -> anyhow::Result<u8> {
     let group = GroupKey::new(crate::api::namespace(cluster).await, options.group.clone());
     let bus = BusOptions {
@@ -26,17 +26,17 @@ pub(crate) async fn run(cluster: &Cluster, options: &Runs) -> anyhow::Result<u8>
     };
     let connection = connect(bus).await?;
     let started = Instant::now();
-    // The connection is made in the background, so the first look comes too early.
+    // The connection is established in the background, so it is not ready yet.
     while !connection.is_connected() {
-        if started.elapsed() > ANSWER_BUDGET {
-            // Programs have this flag as a key of their configuration.
+        if started.elapsed() > CONNECT_TIMEOUT {
+            // The message names the controllers' configuration key; the plugin has a flag instead.
             let problem = connection
                 .problem()
                 .await
                 .map(|problem| problem.replace("bus.urls", "--bus"));
-            bail!(problem.unwrap_or_else(|| silent(&options.bus)));
+            bail!(problem.unwrap_or_else(|| unreachable_message(&options.bus)));
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(CONNECT_POLL_INTERVAL).await;
     }
     let messages = read_run(&connection, &group, None)
         .await
@@ -62,13 +62,14 @@ pub(crate) async fn run(cluster: &Cluster, options: &Runs) -> anyhow::Result<u8>
     })
 }
 
-/// What may be wrong with servers that have a name and do not answer. A URL may have a password in it.
-fn silent(urls: &[String]) -> String {
+/// The error message for bus servers that resolve but do not respond. Prints only the hosts, because a URL may contain
+/// a password.
+fn unreachable_message(urls: &[String]) -> String {
     let host = |url: &String| url.rsplit(['@', '/']).find(|part| !part.is_empty()).map(str::to_owned);
     let hosts: Vec<String> = urls.iter().filter_map(host).collect();
     format!(
-        "the bus at {} does not answer, or refuses the login; see that --bus has its user and password, and that it is reached from here: in a cluster by \
-         kubectl port-forward",
+        "the bus at {} is unreachable or rejected the credentials; check the user and password in --bus, and that the \
+         bus is reachable from here (in a cluster, use kubectl port-forward)",
         hosts.join(", ")
     )
 }
@@ -77,15 +78,15 @@ fn silent(urls: &[String]) -> String {
 mod tests {
     use super::*;
 
-    /// A bus that does not answer is named without the password.
+    /// The error for an unreachable bus names the hosts but not the password.
     #[test]
     fn a_silent_bus_is_named() {
         let urls = ["nats://me:secret@nats-0:4222", "nats-1:4222/"].map(str::to_owned);
-        let told = silent(&urls);
+        let message = unreachable_message(&urls);
         assert!(
-            told.contains("the bus at nats-0:4222, nats-1:4222 does not answer"),
-            "{told}"
+            message.contains("the bus at nats-0:4222, nats-1:4222 is unreachable"),
+            "{message}"
         );
-        assert!(!told.contains("secret"), "{told}");
+        assert!(!message.contains("secret"), "{message}");
     }
 }

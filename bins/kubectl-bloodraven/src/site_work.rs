@@ -1,4 +1,4 @@
-//! `pause`, `resume` and `accept-data`: an administrator's work on one site.
+//! `pause`, `resume` and `accept-data`: manual maintenance of one site.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::api::{Server, Written};
 use crate::args::OneSite;
 use crate::exit;
 
-/// How often the annotation is written when another writer changes the group in between.
+/// The maximum number of attempts when concurrent updates of the group cause conflicts.
 const ATTEMPTS: u32 = 10;
 
 /// The change to one annotation.
@@ -43,7 +43,7 @@ pub(crate) async fn run(server: &Server, options: &OneSite, plan: Plan) -> anyho
             return Ok(exit::SUCCESS);
         }
     }
-    eprintln!("the group kept changing; nothing was changed");
+    eprintln!("nothing was changed: the group kept changing; try again");
     Ok(exit::UNAVAILABLE)
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn pause(group: &Group, site: &SiteName) -> Result<Change, String> {
     check_exists(group, site)?;
     if group.status.active_site.as_ref() == Some(site) {
         return Err(format!(
-            "{site} is the primary; first move the role: kubectl bloodraven promote {name} SITE"
+            "{site} is the primary; fail over first: kubectl bloodraven promote {name} SITE"
         ));
     }
     if durability::is_acknowledging(group, site) && durability::lacks_ackers_without(group, site) {
@@ -66,7 +66,8 @@ pub(crate) fn pause(group: &Group, site: &SiteName) -> Result<Change, String> {
     let mut paused = fitness::annotations::paused_sites(group);
     paused.insert(site.as_str());
     let report = format!(
-        "{site} is paused: it is not repaired, promoted or read from. To end that: kubectl bloodraven resume {name} {site}"
+        "{site} is paused: it is not repaired, promoted or read from. To resume: kubectl bloodraven resume {name} \
+         {site}"
     );
     Ok(pause_change(paused, report))
 }
@@ -94,8 +95,8 @@ pub(crate) fn accept_data(group: &Group, site: &SiteName) -> Result<Change, Stri
         .collect();
     let Some(latest) = remembered.iter().filter_map(|problem| problem.since).max() else {
         return Err(format!(
-            "{site} has no problem that accepting its data would end; a setting that skips changes has to be removed first. See: kubectl \
-             bloodraven status {}",
+            "{site} has no problem that accepting its data would resolve; first remove any setting that skips \
+             changes. See: kubectl bloodraven status {}",
             group.key.name
         ));
     };
@@ -144,13 +145,13 @@ fn check_exists(group: &Group, site: &SiteName) -> Result<(), String> {
     group
         .site(site)
         .map(drop)
-        .ok_or_else(|| format!("{} has no site {site}; it has {}", group.key, names.join(", ")))
+        .ok_or_else(|| format!("{} has no site {site}; its sites are {}", group.key, names.join(", ")))
 }
 
 #[cfg(test)]
 mod tests {
+    use bloodraven_types::enums::Durability;
     use bloodraven_types::fitness::{SiteJob, SiteProblem};
-    use bloodraven_types::words::Durability;
 
     use super::*;
     use crate::fixture::{Fixture, now};

@@ -9,7 +9,7 @@ use crate::clock;
 use crate::exit;
 use crate::render::{Columns, detail, list};
 
-/// Prints what was asked for.
+/// Prints one group or a list of groups in the requested format.
 pub(crate) async fn run(server: &Server, options: &Status) -> anyhow::Result<u8> {
     let columns = Columns {
         wide: options.output == Output::Wide,

@@ -1,26 +1,26 @@
-//! What is asked for, what is followed, and which exit code comes of it.
+//! Tests of request validation, run tracking and exit codes.
 
-use bloodraven_types::words::{Outcome, Warning};
+use bloodraven_types::enums::{Outcome, Warning};
 use bloodraven_types::{Group, RunId};
 use serde_json::json;
 
 use crate::cancel::{Withdrawal, withdrawable};
 use crate::ending::Ending;
 use crate::fixture::{Fixture, RUN};
-use crate::follow::{Follower, Step};
+use crate::follow::{RunTracker, Step};
 use crate::hold::held_run;
-use crate::request::{Before, Decision, compose, judge};
+use crate::request::{Before, Decision, compose, validate_request};
 
 fn decide(fixture: &Fixture, target: &str) -> Decision {
-    judge(&fixture.group(), &compose(target, None, None).unwrap())
+    validate_request(&fixture.group(), &compose(target, None, None).unwrap())
 }
 
 fn run_id() -> RunId {
     RUN.parse().unwrap()
 }
 
-fn follower(group: &Group, before: Option<RunId>, deferred: bool) -> Follower {
-    Follower::new(
+fn tracker(group: &Group, before: Option<RunId>, deferred: bool) -> RunTracker {
+    RunTracker::new(
         group.uid.clone(),
         "pdx".into(),
         "pdx".to_owned(),
@@ -31,7 +31,7 @@ fn follower(group: &Group, before: Option<RunId>, deferred: bool) -> Follower {
     )
 }
 
-/// The value that is written follows the annotation's grammar, and nothing else can get into it. spec: PF-CLI-02
+/// The annotation value follows the grammar, and arguments cannot inject other fields. spec: PF-CLI-02
 #[test]
 fn the_value_follows_the_grammar() {
     let request = compose("pdx", Some("30s"), Some("iad")).unwrap();
@@ -47,29 +47,29 @@ fn the_value_follows_the_grammar() {
     }
 }
 
-/// A name that is not in the spec, or that may not be promoted, is refused before anything is written. spec: PF-CLI-02
+/// A site that is not in the spec or cannot be promoted is refused before anything is written. spec: PF-CLI-02
 #[test]
 fn names_are_checked_first() {
     let Decision::Unusable(problem) = decide(&Fixture::idle(), "lhr") else {
-        panic!("lhr was taken")
+        panic!("lhr was accepted")
     };
     assert!(problem.contains("iad, pdx, ord"), "{problem}");
     let Decision::Unusable(problem) = decide(&Fixture::idle(), "PDX") else {
-        panic!("PDX was taken")
+        panic!("PDX was accepted")
     };
-    assert!(problem.ends_with("write pdx"), "{problem}");
+    assert!(problem.ends_with("pdx?"), "{problem}");
     let expected = compose("pdx", None, Some("IAD")).unwrap();
-    let Decision::Unusable(problem) = judge(&Fixture::idle().group(), &expected) else {
-        panic!("IAD was expected")
+    let Decision::Unusable(problem) = validate_request(&Fixture::idle().group(), &expected) else {
+        panic!("IAD was accepted")
     };
-    assert!(problem.ends_with("write iad"), "{problem}");
+    assert!(problem.ends_with("iad?"), "{problem}");
     let Decision::Unusable(problem) = decide(&Fixture::idle(), "ord") else {
-        panic!("ord was taken")
+        panic!("ord was accepted")
     };
     assert!(problem.contains("DisasterRecovery"), "{problem}");
 }
 
-/// Another request, a live run and a hold keep a request from being written; an ended run does not.
+/// A pending request, a run in progress or a hold blocks a new request. A finished run does not.
 #[test]
 fn a_busy_group_is_not_asked() {
     let busy = [
@@ -97,7 +97,7 @@ fn a_busy_group_is_not_asked() {
     );
 }
 
-/// The active site is not asked for, unless the failover record says that the observation is old.
+/// No failover to the active site is requested, unless the failover record shows that `activeSite` is stale.
 #[test]
 fn an_active_target_is_nothing_to_ask_for() {
     assert_eq!(decide(&Fixture::idle(), "iad"), Decision::AlreadyActive);
@@ -108,97 +108,95 @@ fn an_active_target_is_nothing_to_ask_for() {
     ));
 }
 
-/// What a run waits for stands once in its line.
+/// The wait detail appears only once in a progress line.
 #[test]
 fn a_wait_is_told_once() {
-    let mut follower = follower(&Fixture::idle().request("pdx").group(), None, false);
+    let mut tracker = tracker(&Fixture::idle().request("pdx").group(), None, false);
     let waits = json!({
         "admission": { "waitReason": "TargetLagging", "waitDetail": "pdx is behind" },
         "message": "admission waiting (TargetLagging): pdx is behind",
     });
     assert_eq!(
-        follower.see(&Fixture::admitting("Admitting").run(waits).group()),
-        Step::Progress("phase: Admitting — waits for TargetLagging (pdx is behind)".to_owned())
+        tracker.see(&Fixture::admitting("Admitting").run(waits).group()),
+        Step::Progress("phase: Admitting — waiting: TargetLagging (pdx is behind)".to_owned())
     );
 }
 
-/// A run is followed from the request through its phases to its end, each step said once. spec: PF-CLI-02
+/// A run is tracked from the request to its outcome, and each step is printed once. spec: PF-CLI-02
 #[test]
 fn a_run_is_followed_to_its_end() {
     let idle = Fixture::idle().request("pdx");
-    let mut follower = follower(&idle.group(), None, false);
-    let requested = Step::Progress("phase: (requested) — waits to be admitted".to_owned());
-    assert_eq!(follower.see(&idle.group()), requested);
-    assert_eq!(follower.see(&idle.group()), Step::Quiet);
+    let mut tracker = tracker(&idle.group(), None, false);
+    let requested = Step::Progress("phase: (requested) — waiting for admission".to_owned());
+    assert_eq!(tracker.see(&idle.group()), requested);
+    assert_eq!(tracker.see(&idle.group()), Step::Quiet);
     let waits = json!({ "admission": { "waitReason": "AuthorityUnsettled" }, "message": "asked" });
     let waiting = Fixture::admitting("Admitting").run(waits).group();
     assert_eq!(
-        follower.see(&waiting),
-        Step::Progress("phase: Admitting — waits for AuthorityUnsettled; asked".to_owned())
+        tracker.see(&waiting),
+        Step::Progress("phase: Admitting — waiting: AuthorityUnsettled; asked".to_owned())
     );
-    assert_eq!(follower.see(&waiting), Step::Quiet);
-    assert_eq!(follower.run_id(), Some(run_id()));
+    assert_eq!(tracker.see(&waiting), Step::Quiet);
+    assert_eq!(tracker.run_id(), Some(run_id()));
     let running = Fixture::running("WaitingForLag").group();
-    assert_eq!(
-        follower.see(&running),
-        Step::Progress("phase: WaitingForLag".to_owned())
-    );
-    let Step::Ended(ending) = follower.see(&Fixture::succeeded().group()) else {
+    assert_eq!(tracker.see(&running), Step::Progress("phase: WaitingForLag".to_owned()));
+    let Step::Ended(ending) = tracker.see(&Fixture::succeeded().group()) else {
         panic!("the run has not ended")
     };
     assert_eq!((ending.outcome, ending.exit_code()), (Outcome::Succeeded, 0));
     assert_eq!(ending.warnings, [Warning::UnreachablePeers]);
 }
 
-/// The run before the request is never taken for the one that was asked for. spec: PF-CLI-02
+/// The previous run is never mistaken for the requested one. spec: PF-CLI-02
 #[test]
 fn an_older_run_is_not_followed() {
-    let mut follower = follower(&Fixture::idle().group(), Some(run_id()), false);
+    let mut tracker = tracker(&Fixture::idle().group(), Some(run_id()), false);
     let older = Fixture::succeeded().request("pdx").group();
-    assert!(matches!(follower.see(&older), Step::Progress(_)));
-    assert_eq!(follower.see(&Fixture::succeeded().group()), Step::Withdrawn);
+    assert!(matches!(tracker.see(&older), Step::Progress(_)));
+    assert_eq!(tracker.see(&Fixture::succeeded().group()), Step::Withdrawn);
 }
 
-/// A request that is taken away without a run was refused, a recreated group or a replaced run ends the following.
+/// A request that is removed without a run counts as refused. A recreated group or a replaced run stops the tracking.
 #[test]
 fn what_cannot_be_followed_is_said() {
     let idle = Fixture::idle().group();
-    assert_eq!(follower(&idle, None, false).see(&idle), Step::Withdrawn);
+    assert_eq!(tracker(&idle, None, false).see(&idle), Step::Withdrawn);
     let mut recreated = idle.clone();
     recreated.uid = "another".into();
-    assert!(matches!(follower(&idle, None, false).see(&recreated), Step::Lost(_)));
-    let mut follower = follower(&idle, None, false);
-    follower.see(&Fixture::running("Fencing").group());
-    assert!(matches!(follower.see(&idle), Step::Lost(_)));
+    assert!(matches!(tracker(&idle, None, false).see(&recreated), Step::Lost(_)));
+    let mut tracker = tracker(&idle, None, false);
+    tracker.see(&Fixture::running("Fencing").group());
+    assert!(matches!(tracker.see(&idle), Step::Lost(_)));
 }
 
-/// A deferred run says when it is tried again, and one that takes a new target in is followed as one's own. spec: PF-REQ-07
+/// A deferred run shows its retry time. If it adopts the new target, it is tracked as the requested run.
+/// spec: PF-REQ-07
 #[test]
 fn a_deferred_run_is_followed() {
     let deferred = json!({ "admission": { "deferReason": "CooldownActive", "retryTime": "2026-04-20T14:41:30Z" }});
     let group = Fixture::admitting("Deferred").run(deferred).group();
-    let mut follower = follower(&group, Some(run_id()), true);
+    let mut tracker = tracker(&group, Some(run_id()), true);
     let Step::Deferred {
         line: Some(line),
         retry: Some(_),
-    } = follower.see(&group)
+    } = tracker.see(&group)
     else {
-        panic!("it is not deferred")
+        panic!("the run is not deferred")
     };
     assert!(
-        line.contains("CooldownActive, tried again at 2026-04-20T14:41:30Z"),
+        line.contains("CooldownActive, next attempt at 2026-04-20T14:41:30Z"),
         "{line}"
     );
-    assert!(matches!(follower.see(&group), Step::Deferred { line: None, .. }));
+    assert!(matches!(tracker.see(&group), Step::Deferred { line: None, .. }));
 }
 
-/// A terminal marker that names the run ends it for the command that waits, whatever the phase says. spec: PF-CLI-02
+/// A terminal marker that names the run ends `--wait`, regardless of the phase. spec: PF-CLI-02
 #[test]
 fn a_marker_ends_the_wait() {
     let marked = Fixture::running("Promoting")
         .marker("SourceLeftFenced", "StatusStalled")
         .group();
-    let Step::Ended(ending) = follower(&marked, None, false).see(&marked) else {
+    let Step::Ended(ending) = tracker(&marked, None, false).see(&marked) else {
         panic!("the run has not ended")
     };
     assert!(ending.by_marker);
@@ -208,7 +206,7 @@ fn a_marker_ends_the_wait() {
     );
 }
 
-/// A marker of another run, version or form proves nothing.
+/// A marker for another run, with another schema version or in another format is ignored.
 #[test]
 fn a_foreign_marker_proves_nothing() {
     let of_another = Fixture::running("Promoting").marker("Succeeded", "StatusStalled");
@@ -245,7 +243,7 @@ fn exit_codes_follow_the_outcome() {
     assert_eq!(codes, [0, 1, 2, 3, 4, 5]);
 }
 
-/// The hold that is acknowledged is the one that stands, on the status or on a marker alone. spec: PF-CLI-03
+/// The current hold is acknowledged, whether the status or only the marker records it. spec: PF-CLI-03
 #[test]
 fn the_hold_that_stands_is_acknowledged() {
     assert_eq!(held_run(&Fixture::idle().group()), None);
@@ -256,14 +254,14 @@ fn the_hold_that_stands_is_acknowledged() {
     assert_eq!(held_run(&other.group()), None);
 }
 
-/// A request that waits can be withdrawn; one that has begun is told how it goes on. spec: PF-ADM-06
+/// A waiting request can be canceled. For a run that has started, the error shows its phase. spec: PF-ADM-06
 #[test]
 fn only_what_has_not_begun_is_withdrawn() {
     let request = |value| Ok(Withdrawal::Request(value));
     assert_eq!(withdrawable(&Fixture::idle().request("pdx").group()), request("pdx"));
     let deferred = Fixture::admitting("Deferred").request("pdx:maxLagWait=30s");
     assert_eq!(withdrawable(&deferred.group()), request("pdx:maxLagWait=30s"));
-    // Its annotation may be gone since it was accepted.
+    // The annotation may already have been removed when the request was accepted.
     for waiting in [
         Fixture::admitting("Admitting"),
         Fixture::admitting("Admitting").request("pdx"),
@@ -273,7 +271,7 @@ fn only_what_has_not_begun_is_withdrawn() {
     for (fixture, words) in [
         (Fixture::idle(), "no planned failover"),
         (Fixture::succeeded(), "no planned failover"),
-        (Fixture::running("Promoting"), "has begun (phase Promoting)"),
+        (Fixture::running("Promoting"), "has started (phase Promoting)"),
     ] {
         let problem = withdrawable(&fixture.group()).unwrap_err();
         assert!(problem.contains(words), "{problem}");

@@ -1,9 +1,9 @@
-//! The groups as the API server tells of them, each with the tasks that keep what is published of it.
+//! Watches the groups, and runs the tasks that keep each group's labels, DNS record and taints in sync.
 
-use bloodraven_controllers::common::watched_groups::look_after;
+use bloodraven_controllers::common::watched_groups::supervise_groups;
 use bloodraven_controllers::publisher::Kind;
+use bloodraven_runtime::{BusOnlyConfig, Clients, group_news};
 use bloodraven_service::Context;
-use bloodraven_worker::{BusOnlyConfig, Clients, group_news};
 
 use crate::Publisher;
 
@@ -11,7 +11,7 @@ use crate::Publisher;
 pub(crate) fn spawn(context: &Context<BusOnlyConfig>, clients: &Clients, publisher: Publisher) {
     let news = group_news(context, clients, "reconcile");
     let (cancel, tasks) = (context.cancel.clone(), context.tasks.clone());
-    let published = look_after(
+    let published = supervise_groups(
         news,
         |_, _| true,
         move |feed| {

@@ -1,4 +1,4 @@
-//! `bloodraven-publisher`: makes labels and DNS follow the record.
+//! `bloodraven-publisher`: keeps labels and DNS in sync with the group's status.
 
 mod groups;
 mod publications;
@@ -7,25 +7,25 @@ use std::process::ExitCode;
 
 use bloodraven_controllers::publisher;
 use bloodraven_kubernetes::KubernetesStore;
+use bloodraven_runtime::{BusOnlyConfig, Clients, lead, serve};
 use bloodraven_service::{BoxError, Context, Service, SystemClock};
-use bloodraven_worker::{BusOnlyConfig, Clients, lead, serve};
 
 use crate::publications::Publications;
 
-/// The procedures, with the clients of this program.
+/// The publisher with its production clients.
 type Publisher = publisher::Publisher<KubernetesStore, Publications, SystemClock>;
 
 fn main() -> ExitCode {
     Service::new(
         "publisher",
         env!("CARGO_PKG_VERSION"),
-        "Makes role labels and DNS follow the record.",
+        "Keeps role labels and DNS in sync with the group's status.",
     )
     .describe(publications::describe)
     .run(|context| lead(context, start))
 }
 
-/// This replica leads: begins to serve commands and to watch groups, and returns.
+/// Starts serving commands and watching groups when this replica becomes the leader.
 async fn start(context: Context<BusOnlyConfig>, clients: Clients) -> Result<(), BoxError> {
     let publisher = Publisher {
         store: clients.store.clone(),

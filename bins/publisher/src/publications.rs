@@ -1,4 +1,5 @@
-//! Where things are published: labels and taints at the API server, the DNS record there or at a name server, as the group wants it.
+//! The publication backends. Labels and taints go to the API server; the DNS record goes there or to a name server,
+//! depending on the group's spec.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,9 +8,9 @@ use bloodraven_kubernetes::{KubernetesPublication, KubernetesTaints};
 use bloodraven_ports::{
     NodeTaints, PodLabels, Publication, PublicationError, StillStands, TaintAction, TaintChange, TaintOutcome,
 };
+use bloodraven_runtime::Clients;
 use bloodraven_service::SystemClock;
 use bloodraven_types::{Group, GroupKey, SiteName};
-use bloodraven_worker::Clients;
 
 const DNS_FLIPS: &str = "bloodraven_dns_flips_total";
 const TAINT_OPERATIONS: &str = "bloodraven_taint_operations_total";
@@ -17,15 +18,15 @@ const TAINT_OPERATIONS: &str = "bloodraven_taint_operations_total";
 pub(crate) fn describe() {
     metrics::describe_counter!(
         DNS_FLIPS,
-        "Changes of a group's DNS record, by the site it was moved to."
+        "Changes of a group's DNS record, by the site it now points to."
     );
     metrics::describe_counter!(
         TAINT_OPERATIONS,
-        "Taints put on nodes and taken off, by the site of the nodes and the action: add or remove."
+        "Node taints added and removed, by site and action (add or remove)."
     );
 }
 
-/// Everything that the publisher publishes through.
+/// All of the publisher's backends.
 #[derive(Clone)]
 pub(crate) struct Publications {
     kubernetes: KubernetesPublication,
@@ -44,15 +45,15 @@ impl Publications {
     }
 }
 
-/// Counts and logs what was changed.
-fn told(outcome: TaintOutcome) -> TaintOutcome {
+/// Counts and logs the taint changes.
+fn record_taint_changes(outcome: TaintOutcome) -> TaintOutcome {
     for TaintChange { site, node, action } in &outcome.changes {
         let action = match action {
             TaintAction::Add => "add",
             TaintAction::Remove => "remove",
         };
         metrics::counter!(TAINT_OPERATIONS, "site" => site.to_string(), "action" => action).increment(1);
-        tracing::info!(%site, node, action, "the taint of a node was changed");
+        tracing::info!(%site, node, action, "changed a node taint");
     }
     outcome
 }
@@ -62,18 +63,18 @@ impl Publication for Publications {
         self.kubernetes.set_labels(group, labels).await
     }
 
-    /// Counted here, so that a run's own change and a repair count alike.
+    /// Changes are counted here, so that a run's change and a repair are counted alike.
     async fn set_dns<'a>(
         &self,
         group: &Group,
         site: &SiteName,
-        still: &'a StillStands<'a>,
+        recheck: &'a StillStands<'a>,
     ) -> Result<bool, PublicationError> {
-        let updated = group.spec.dns.as_ref().is_some_and(|dns| dns.rfc2136.is_some());
-        let moved = if updated {
-            self.updates.point(group, site, still).await?
+        let uses_rfc2136 = group.spec.dns.as_ref().is_some_and(|dns| dns.rfc2136.is_some());
+        let moved = if uses_rfc2136 {
+            self.updates.point(group, site, recheck).await?
         } else {
-            self.kubernetes.set_dns(group, site, still).await?
+            self.kubernetes.set_dns(group, site, recheck).await?
         };
         if moved {
             metrics::counter!(DNS_FLIPS, "site" => site.to_string()).increment(1);
@@ -84,11 +85,11 @@ impl Publication for Publications {
 
 impl NodeTaints for Publications {
     async fn set_taints(&self, group: &Group, sites: Option<&BTreeMap<SiteName, bool>>) -> TaintOutcome {
-        told(self.taints.set_taints(group, sites).await)
+        record_taint_changes(self.taints.set_taints(group, sites).await)
     }
 
     async fn clear_taints(&self, group: &GroupKey) -> TaintOutcome {
-        told(self.taints.clear_taints(group).await)
+        record_taint_changes(self.taints.clear_taints(group).await)
     }
 
     async fn tainting_groups(&self) -> Result<BTreeSet<GroupKey>, PublicationError> {

@@ -1,4 +1,4 @@
-//! The clients of this program, given to the loop that ships for every sidecar.
+//! Connects the sidecar loop from `bloodraven_controllers` to this binary's MySQL, Kubernetes and peer clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use bloodraven_kubernetes::{ConnectOptions, KubernetesLeases, KubernetesStore, S
 use bloodraven_mysql::{ClientTls, LocalOptions, LocalServer};
 use bloodraven_service::config::Config as _;
 use bloodraven_service::{BoxError, Context, ReadinessCheck, listen};
-use bloodraven_sidecars::{Answer, Credentials, Request, Responder, SidecarClient, serve};
+use bloodraven_sidecar_api::{Answer, Credentials, Request, Responder, SidecarClient, serve};
 use bloodraven_types::{GroupKey, SiteName};
 use futures::channel::oneshot;
 use futures::stream::unfold;
@@ -20,22 +20,23 @@ use crate::config::SidecarConfig;
 use crate::promises::PromiseFile;
 use crate::report;
 
-/// How long the holder goes on once it is asked to end. A pod whose sidecar is an init container ends mysqld first: a look that finds it gone
-/// gives the lease back, and another site takes over without waiting for its end. Elsewhere mysqld outlives this, and the lease runs out.
-const LAST_LOOKS: Duration = Duration::from_secs(1);
-/// Questions of peers and controllers that may wait for the loop.
-const QUESTIONS: usize = 32;
-/// How long the peers and the store may take: within one renewal, so that each has its turn.
+/// How long the lease holder keeps running after a shutdown signal. When the sidecar is an init container, the pod
+/// stops mysqld first. A probe that finds mysqld gone releases the lease, so another site can take over without waiting
+/// for it to expire. In other deployments mysqld outlives the sidecar, and the lease expires.
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(1);
+/// How many requests from peers and controllers can be queued for the loop.
+const REQUEST_QUEUE_CAPACITY: usize = 32;
+/// Timeout for requests to peers and the API server. Short enough that both can be tried within one renewal.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Brings the questions of peers and controllers to the loop.
+/// Forwards requests from peers and controllers to the loop.
 #[derive(Clone)]
 struct QuestionSender(mpsc::Sender<Question>);
 
 impl Responder for QuestionSender {
     async fn answer(&self, request: Request) -> Answer {
         let (sender, answered) = oneshot::channel();
-        let gone = || Answer::Refused("the sidecar is ending".to_owned());
+        let gone = || Answer::Refused("the sidecar is shutting down".to_owned());
         if self.0.send((request, sender)).await.is_err() {
             return gone();
         }
@@ -43,7 +44,7 @@ impl Responder for QuestionSender {
     }
 }
 
-/// Makes everything, begins to take questions and starts the loop.
+/// Creates the clients, starts serving requests and starts the loop.
 pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxError> {
     let config = &context.config;
     let (common, own) = (config.common(), &config.sidecar);
@@ -65,7 +66,7 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     let ctx = SidecarContext {
         shut_out_lock: Arc::default(),
         group: group.clone(),
-        server: Arc::new(LocalServer::new(server_beside(config))),
+        server: Arc::new(LocalServer::new(local_server_options(config))),
         leases: KubernetesLeases::new(client, context.clock, REQUEST_TIMEOUT),
         peers: SidecarClient::new(credentials.clone(), Some(site.clone()), REQUEST_TIMEOUT)
             .allowing(common.mysql.allowed_hosts()?),
@@ -77,7 +78,7 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     let listener = listen(own.listen)
         .await
         .map_err(|error| format!("sidecar.listen = {}: {error}", own.listen))?;
-    let (sender, questions) = mpsc::channel(QUESTIONS);
+    let (sender, questions) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
     let (served, cancel) = (credentials.clone(), context.cancel.clone());
     context.tasks.spawn_loop("questions", async move {
         cancel
@@ -97,14 +98,18 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     });
     let cancel = context.cancel.clone();
     context.tasks.spawn_loop("holder", async move {
-        Box::pin(outlive(cancel.cancelled(), actor.live(questions, specs))).await;
+        Box::pin(run_with_shutdown_grace(
+            cancel.cancelled(),
+            actor.live(questions, specs),
+        ))
+        .await;
         Ok::<(), BoxError>(())
     });
     Ok(())
 }
 
-/// How the server beside this program is reached.
-fn server_beside(config: &SidecarConfig) -> LocalOptions {
+/// Connection options for the local MySQL server.
+fn local_server_options(config: &SidecarConfig) -> LocalOptions {
     let (mysql, own) = (&config.common().mysql, &config.sidecar);
     LocalOptions {
         socket: own.socket.clone(),
@@ -123,27 +128,27 @@ fn server_beside(config: &SidecarConfig) -> LocalOptions {
     }
 }
 
-/// Lives on for the last looks once it is asked to end.
-async fn outlive(asked_to_end: impl Future<Output = ()>, life: impl Future<Output = ()>) {
-    let last_looks = async {
-        asked_to_end.await;
-        tokio::time::sleep(LAST_LOOKS).await;
+/// Runs `life` until it completes, or until [`SHUTDOWN_GRACE_PERIOD`] after `shutdown`.
+async fn run_with_shutdown_grace(shutdown: impl Future<Output = ()>, life: impl Future<Output = ()>) {
+    let grace_period = async {
+        shutdown.await;
+        tokio::time::sleep(SHUTDOWN_GRACE_PERIOD).await;
     };
     tokio::select! {
         () = life => {}
-        () = last_looks => {}
+        () = grace_period => {}
     }
 }
 
-/// Metrics, log lines, and whether the path of the lease is sound.
+/// Turns the loop's reports into metrics, log lines and the `lease-path` readiness check.
 fn reporter(ready: ReadinessCheck) -> bloodraven_controllers::sidecar::Reporter {
     Arc::new(move |report| match report {
-        Report::Notice(notice) => report::say(notice),
-        Report::LetGo(commits) => report::let_go(commits),
+        Report::Notice(notice) => report::log_notice(notice),
+        Report::LetGo(commits) => report::log_released_commits(commits),
         Report::State(sidecar, now) => {
             let problems = sidecar.problems(now);
             if let Some(holder) = sidecar.holder() {
-                report::gauges(holder, now, sidecar.holds_guard(), problems.len());
+                report::update_gauges(holder, now, sidecar.holds_guard(), problems.len());
             }
             if problems.is_empty() {
                 ready.ready();
@@ -160,12 +165,13 @@ mod tests {
 
     use super::*;
 
-    /// The holder goes on for one second after it is asked to end, in which it sees that mysqld has ended before it, and no longer.
+    /// The holder keeps running for exactly one second after a shutdown signal, so that it can notice that mysqld has
+    /// already exited.
     #[tokio::test(start_paused = true)]
     async fn it_looks_on_for_a_second() {
         let began = Instant::now();
         let asked = tokio::time::sleep(Duration::from_secs(60));
-        outlive(asked, std::future::pending()).await;
-        assert_eq!(began.elapsed(), Duration::from_secs(60) + LAST_LOOKS);
+        run_with_shutdown_grace(asked, std::future::pending()).await;
+        assert_eq!(began.elapsed(), Duration::from_secs(60) + SHUTDOWN_GRACE_PERIOD);
     }
 }

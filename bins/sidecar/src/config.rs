@@ -1,25 +1,26 @@
-//! The sidecar's own keys, beside those that every program has. It uses neither the bus nor the replication account.
+//! The sidecar's configuration keys, in addition to the common ones. The sidecar uses neither the bus nor the
+//! replication account.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use bloodraven_service::config::{CommonConfig, Config, MysqlTlsConfig, Problems};
 use bloodraven_service::everywhere;
-use bloodraven_sidecars::Identity;
+use bloodraven_sidecar_api::Identity;
 use bloodraven_types::tls::TlsMode;
 use serde::{Deserialize, Serialize};
 
-/// The configuration.
+/// The sidecar's configuration.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub(crate) struct SidecarConfig {
     #[serde(flatten)]
     common: CommonConfig,
-    /// The server that it stands beside.
+    /// Settings for the sidecar and its local MySQL server.
     pub(crate) sidecar: SidecarSection,
 }
 
-/// `sidecar`: the server, where peers ask, what has to survive a restart.
+/// `sidecar`: the local MySQL server, the listener for peers, and the state that must survive a restart.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(crate) struct SidecarSection {
@@ -29,23 +30,24 @@ pub(crate) struct SidecarSection {
     pub(crate) site: String,
     /// The server's Unix socket. Default: `host` and `port`.
     pub(crate) socket: Option<PathBuf>,
-    /// The server's host, on this machine or in this pod.
+    /// The server's host, which must be on this machine or in this pod.
     pub(crate) host: String,
-    /// Its port, the administrative one where there is one.
+    /// The server's port. Use the administrative port if the server has one.
     pub(crate) port: u16,
-    /// Encryption of the connection to `host` and `port`. A socket needs none.
+    /// TLS for the connection to `host` and `port`. Not needed for a socket.
     pub(crate) tls: MysqlTlsConfig,
-    /// The file with mysqld's process id; without it mysqld is never killed, and its end is never taken for sure.
+    /// The path of mysqld's PID file. Without it, the sidecar never kills mysqld and cannot confirm that mysqld has
+    /// exited.
     pub(crate) pid_file: Option<PathBuf>,
-    /// Where peers and controllers ask.
+    /// The address on which the sidecar serves requests from peers and controllers.
     pub(crate) listen: SocketAddr,
-    /// The certificate (PEM) that carries `<site>.<group>.<namespace>.sidecar.bloodraven`.
+    /// The certificate (PEM), issued for `<site>.<group>.<namespace>.sidecar.bloodraven`.
     pub(crate) certificate: PathBuf,
-    /// Its key (PEM).
+    /// The certificate's private key (PEM).
     pub(crate) key: PathBuf,
-    /// The authority of all sidecars and controllers (PEM).
+    /// The CA certificate (PEM) for all sidecars and controllers.
     pub(crate) authority: PathBuf,
-    /// The folder for promises, on a disk that survives the process.
+    /// The directory in which promises are stored. It must survive a restart of the process.
     pub(crate) state_dir: PathBuf,
 }
 
@@ -69,7 +71,7 @@ impl Default for SidecarSection {
 }
 
 impl SidecarSection {
-    /// The sidecar's identity, as peers and controllers see it.
+    /// The TLS identity that the sidecar presents to peers and controllers.
     pub(crate) fn identity(&self) -> Identity {
         Identity {
             certificate: self.certificate.clone(),
@@ -106,8 +108,8 @@ impl Config for SidecarConfig {
         if own.socket.is_some() && own.tls.mode != TlsMode::Disabled {
             problems.add(
                 "sidecar.tls.mode",
-                "is given for a socket, over which nothing is encrypted",
-                "remove sidecar.socket, or sidecar.tls",
+                "is set together with a Unix socket, which does not use TLS",
+                "remove either sidecar.socket or sidecar.tls",
             );
         }
     }

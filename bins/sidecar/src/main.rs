@@ -1,9 +1,10 @@
-//! `bloodraven-sidecar`: beside each mysqld, holds the group's write lease for it and fences it when it cannot. It never opens it.
+//! `bloodraven-sidecar`: runs next to each mysqld, holds the group's write lease for it, and fences the server if the
+//! lease cannot be kept. The sidecar never makes a server writable.
 //!
 //! ```text
-//! server ─looks─┐                          ┌─► Lease (conditioned writes)
-//! peers ─asked──┼─► actor: Holder, promises ┼─► peers (promises)
-//! Lease ─answers┘                          └─► server: super_read_only, offline_mode, guard's lock, SIGKILL
+//! server ─probe─┐                          ┌─► Lease (conditional writes)
+//! peers ─request┼─► actor: Holder, promises ┼─► peers (promises)
+//! Lease ─replies┘                          └─► server: super_read_only, offline_mode, guard's lock, SIGKILL
 //! ```
 
 mod actor;
@@ -21,13 +22,13 @@ fn main() -> ExitCode {
     bloodraven_service::Service::new(
         "sidecar",
         env!("CARGO_PKG_VERSION"),
-        "Holds the write lease for the server beside it, and fences that server when it cannot.",
+        "Holds the write lease for the local MySQL server and fences the server if the lease cannot be kept.",
     )
     .describe(report::describe)
     .run(start)
 }
 
-/// Connects, begins to look and to answer, and returns; the process goes on until a signal or a failure.
+/// Starts the probes and the request listener, then returns. The process runs until a signal or a failure.
 async fn start(context: Context<SidecarConfig>) -> Result<(), BoxError> {
     actor::start(&context).await
 }

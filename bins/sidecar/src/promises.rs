@@ -1,5 +1,6 @@
-//! What must survive the process: promises and consents, and that applications were shut out for a fence and what is to be as before when
-//! they are let in. It is on disk before a peer or controller is answered.
+//! State that must survive a restart: promises, consents, whether a fence blocked application connections, and which
+//! settings to restore when they are unblocked. The state is written to disk before the sidecar replies to a peer or
+//! controller.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -20,11 +21,13 @@ struct OnDisk {
     longest_promise_seconds: Option<LeaseDuration>,
     closed_to_applications: bool,
     semi_sync_was_on: bool,
-    /// There was no file: what earlier processes promised is not known. A file of an older release is whole.
+    /// The file was missing, so the promises of earlier processes are unknown. A file from an older release lacks this
+    /// field and is complete.
     incomplete: bool,
 }
 
-/// The file. Clones are the same file; what is written only grows, whatever order writers come in.
+/// The promise file. Clones share the same file. Stored promises and consents never decrease, whatever the order of the
+/// writers.
 #[derive(Clone, Debug)]
 pub(crate) struct PromiseFile {
     dir: PathBuf,
@@ -32,14 +35,14 @@ pub(crate) struct PromiseFile {
 }
 
 impl PromiseFile {
-    /// Opens the folder and reads what an earlier process left.
+    /// Opens the directory and reads the state left by an earlier process.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         let path = dir.join(FILE);
         let written = match fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| {
-                // Forgetting a promise could let two sites write: an administrator has to look at the file.
-                let detail = format!("{} is no record of promises: {error}", path.display());
+                // Forgetting a promise could leave two sites writable, so an administrator must inspect the file.
+                let detail = format!("{} is not a valid promise file: {error}", path.display());
                 io::Error::new(io::ErrorKind::InvalidData, detail)
             })?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => OnDisk {
@@ -54,7 +57,7 @@ impl PromiseFile {
         })
     }
 
-    /// What is on disk of promises and consents.
+    /// The promises and consents on disk.
     pub(crate) fn record(&self) -> PromiseRecord {
         let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
         PromiseRecord {
@@ -64,7 +67,7 @@ impl PromiseFile {
         }
     }
 
-    /// Whether applications were shut out for a fence and not let in since.
+    /// Whether a fence blocked application connections and they have not been unblocked since.
     pub(crate) fn is_closed(&self) -> bool {
         self.written
             .lock()
@@ -72,7 +75,7 @@ impl PromiseFile {
             .closed_to_applications
     }
 
-    /// Brings promises and consents to disk. Blocks until they are.
+    /// Persists promises and consents. Blocks until they are on disk.
     pub(crate) fn keep(&self, record: PromiseRecord) -> io::Result<()> {
         self.change(|on_disk| {
             on_disk.consented = on_disk.consented.max(record.consented);
@@ -81,7 +84,7 @@ impl PromiseFile {
         })
     }
 
-    /// Whether commits waited for semi-sync acknowledgements when applications were shut out.
+    /// Whether commits waited for semi-sync acknowledgements when application connections were blocked.
     pub(crate) fn semi_sync_was_on(&self) -> bool {
         self.written
             .lock()
@@ -89,7 +92,7 @@ impl PromiseFile {
             .semi_sync_was_on
     }
 
-    /// Notes that applications are shut out, or no longer. Blocks until that is on disk.
+    /// Records whether application connections are blocked. Blocks until the change is on disk.
     pub(crate) fn set_closed(&self, closed: bool) -> io::Result<()> {
         self.change(|on_disk| {
             on_disk.closed_to_applications = closed;
@@ -97,19 +100,20 @@ impl PromiseFile {
         })
     }
 
-    /// Notes that commits are to wait for acknowledgements again once applications are let in. Blocks until that is on disk.
+    /// Records that semi-sync must be enabled again when application connections are unblocked. Blocks until the change
+    /// is on disk.
     pub(crate) fn note_semi_sync(&self) -> io::Result<()> {
         self.change(|on_disk| on_disk.semi_sync_was_on = on_disk.closed_to_applications)
     }
 
-    /// Whether the folder takes what has to be kept.
+    /// Checks that the state directory is writable.
     pub(crate) fn test(&self) -> io::Result<()> {
         let path = self.dir.join(format!("{FILE}.test"));
         let tested = fs::write(&path, "{}").and_then(|()| fs::remove_file(&path));
         tested.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", self.dir.display())))
     }
 
-    /// Waits for the disk beside the loop that has to fence in time.
+    /// Runs disk I/O on a blocking thread, so that it cannot delay the loop, which must fence on time.
     async fn blocking(&self, work: impl FnOnce(&Self) -> io::Result<()> + Send + 'static) -> Result<(), String> {
         let file = self.clone();
         match tokio::task::spawn_blocking(move || work(&file)).await {
@@ -163,8 +167,8 @@ impl Disk for PromiseFile {
 mod tests {
     use super::*;
 
-    /// X-LEASE-02: what was promised and consented to is there after a restart, never less of it; a file that cannot be read stops
-    /// the sidecar instead of being taken for an empty one.
+    /// X-LEASE-02: promises and consents survive a restart and never decrease. An unreadable file stops the sidecar
+    /// instead of being treated as empty.
     #[test]
     fn promises_survive() {
         let dir = tempfile::tempdir().unwrap();
@@ -178,7 +182,7 @@ mod tests {
         file.set_closed(true).unwrap();
         assert!(
             PromiseFile::open(dir.path()).unwrap().record().incomplete,
-            "nor is it whole by now"
+            "the record is still incomplete"
         );
         file.keep(record(4, 10)).unwrap();
         file.keep(record(3, 5)).unwrap();
@@ -198,13 +202,14 @@ mod tests {
         };
         assert!(
             gone.test().unwrap_err().to_string().contains("gone"),
-            "the folder is named"
+            "the error names the directory"
         );
         fs::write(dir.path().join(FILE), "{").unwrap();
         assert!(PromiseFile::open(dir.path()).is_err());
     }
 
-    /// What a sidecar of the first release has kept is there, whole: it knew every promise that it had made. spec: X-VER-01
+    /// A file from the first release is read as complete, because that sidecar knew every promise it had made.
+    /// spec: X-VER-01
     #[test]
     fn a_file_of_the_first_release_is_read() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! What the sidecar says of itself: metrics and the readiness of the lease's path.
+//! The sidecar's metrics and log lines.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ const TO_DEADLINE: &str = "bloodraven_sidecar_seconds_to_deadline";
 const SELF_FENCES: &str = "bloodraven_sidecar_self_fences_total";
 const FENCES: &str = "bloodraven_sidecar_fences_total";
 const KILLS: &str = "bloodraven_sidecar_kills_total";
-const LET_GO: &str = "bloodraven_sidecar_unacknowledged_commits_total";
+const UNACKNOWLEDGED_COMMITS: &str = "bloodraven_sidecar_unacknowledged_commits_total";
 const WRITABLE: &str = "bloodraven_sidecar_server_writable";
 const GUARD_HELD: &str = "bloodraven_sidecar_guard_held";
 const PROBLEMS: &str = "bloodraven_sidecar_problems";
@@ -20,38 +20,41 @@ const PROBLEMS: &str = "bloodraven_sidecar_problems";
 pub(crate) fn describe() {
     metrics::describe_gauge!(
         LEASE_AGE,
-        "Seconds without news of the write lease; 0 while there is some."
+        "Seconds for which requests for the write lease have been failing; 0 while they succeed."
     );
     metrics::describe_gauge!(
         TO_DEADLINE,
-        "Seconds until the server is fenced unless more is proven; 0 when it takes no writes."
+        "Seconds until the server is fenced unless its lease is extended; 0 while it is not writable."
     );
-    metrics::describe_counter!(SELF_FENCES, "Fences that this sidecar has begun.");
+    metrics::describe_counter!(SELF_FENCES, "Fences started by this sidecar.");
     metrics::describe_counter!(
         FENCES,
-        "Fences of the server beside this sidecar, by their cause, the guard's own among them."
+        "Fences of the local server by cause, including fences set by the guard."
     );
-    metrics::describe_counter!(KILLS, "Times that mysqld was killed since a fence was not read back.");
     metrics::describe_counter!(
-        LET_GO,
-        "Commits that a fence let go without their semi-sync acknowledgements, after their clients were cut off."
+        KILLS,
+        "Times mysqld was killed because a fence was not confirmed in time."
     );
-    metrics::describe_gauge!(WRITABLE, "1 while the server takes writes.");
+    metrics::describe_counter!(
+        UNACKNOWLEDGED_COMMITS,
+        "Commits that a fence released without semi-sync acknowledgement, after their clients were disconnected."
+    );
+    metrics::describe_gauge!(WRITABLE, "1 while the server is writable.");
     metrics::describe_gauge!(GUARD_HELD, "1 while the guard's lock is held.");
     metrics::describe_gauge!(
         PROBLEMS,
-        "What is wrong with the path of the lease; 0 when the site can be made primary."
+        "Number of problems that prevent this sidecar from holding the write lease; 0 when the site can be promoted."
     );
     metrics::counter!(SELF_FENCES).absolute(0);
     for cause in CAUSES {
         metrics::counter!(FENCES, "cause" => cause).absolute(0);
     }
     metrics::counter!(KILLS).absolute(0);
-    metrics::counter!(LET_GO).absolute(0);
+    metrics::counter!(UNACKNOWLEDGED_COMMITS).absolute(0);
 }
 
-/// The gauges as they are now.
-pub(crate) fn gauges(holder: &Holder, now: MonotonicTime, guard_held: bool, problems: usize) {
+/// Updates the gauges.
+pub(crate) fn update_gauges(holder: &Holder, now: MonotonicTime, guard_held: bool, problems: usize) {
     let no_news = holder.no_news_since().map_or(Duration::ZERO, |since| now.since(since));
     metrics::gauge!(LEASE_AGE).set(no_news.as_secs_f64());
     let (writable, left) = match holder.standing() {
@@ -65,58 +68,58 @@ pub(crate) fn gauges(holder: &Holder, now: MonotonicTime, guard_held: bool, prob
     metrics::gauge!(PROBLEMS).set(f64::from(u32::try_from(problems).unwrap_or(u32::MAX)));
 }
 
-/// Commits that waited for an acknowledgement were let go, so that the fence need not wait for them.
-pub(crate) fn let_go(commits: u64) {
+/// Logs and counts commits that were released without an acknowledgement so that they would not block the fence.
+pub(crate) fn log_released_commits(commits: u64) {
     if commits > 0 {
-        metrics::counter!(LET_GO).increment(commits);
+        metrics::counter!(UNACKNOWLEDGED_COMMITS).increment(commits);
         tracing::warn!(
             commits,
-            "let commits go on without their semi-sync acknowledgements: they held the fence up, and their clients were cut off before"
+            "released commits without semi-sync acknowledgement because they blocked the fence; their clients were already disconnected"
         );
     }
 }
 
-/// Logs and counts what the sidecar does to its server.
-pub(crate) fn say(notice: &Notice) {
+/// Logs and counts the sidecar's actions on its server.
+pub(crate) fn log_notice(notice: &Notice) {
     match notice {
         Notice::FenceBegun(cause) => {
             metrics::counter!(SELF_FENCES).increment(1);
-            metrics::counter!(FENCES, "cause" => name(cause)).increment(1);
-            tracing::warn!(?cause, "fencing the server beside this sidecar");
+            metrics::counter!(FENCES, "cause" => cause_label(cause)).increment(1);
+            tracing::warn!(?cause, "fencing the local server");
         }
         Notice::ShuttingOut => {
-            tracing::warn!("the fence is not read back yet; sessions of applications are ended");
+            tracing::warn!("fence not confirmed yet; killing application sessions");
         }
         Notice::Killing => {
             metrics::counter!(KILLS).increment(1);
-            tracing::warn!("the fence was not read back in time; mysqld is killed");
+            tracing::warn!("fence not confirmed in time; killing mysqld");
         }
         Notice::FenceProven => {
-            tracing::info!("the fence is proven: the server reads read_only=ON and super_read_only=ON, or is gone");
+            tracing::info!("fence confirmed: the server reports read_only=ON and super_read_only=ON, or has exited");
         }
         Notice::GuardFenced => {
             metrics::counter!(FENCES, "cause" => GUARD).increment(1);
             tracing::warn!(
-                "the guard inside mysqld has fenced the server: no sidecar held its lock, and what it was told of the lease had run out"
+                "the guard inside mysqld fenced the server: no sidecar held the guard's lock, and the last lease deadline it received had passed"
             );
         }
         Notice::EpochWentBack { named, known } => tracing::warn!(
             %named,
             %known,
-            "the write lease names an older epoch than this sidecar has seen: the API server was restored from a backup that is older than the last failover"
+            "the write lease has an older epoch than this sidecar has seen: the API server was restored from a backup taken before the last failover"
         ),
         Notice::GuardOutdated => tracing::warn!(
-            "the guard inside mysqld cannot be told of the write lease and fences as soon as this sidecar ends: replace it by this release's guard.sql"
+            "the guard inside mysqld is outdated: it cannot receive the lease deadline and fences the server as soon as this sidecar exits; install this release's guard.sql"
         ),
     }
 }
 
-/// The cause of the guard's own fences.
+/// The `cause` label of fences set by the guard.
 const GUARD: &str = "guard";
-/// Every cause.
+/// All values of the `cause` label.
 const CAUSES: [&str; 4] = ["deadline-passed", "lease-not-ours", "no-candidate", GUARD];
 
-const fn name(cause: &FenceCause) -> &'static str {
+const fn cause_label(cause: &FenceCause) -> &'static str {
     let [deadline, not_ours, no_candidate, _] = CAUSES;
     match cause {
         FenceCause::DeadlinePassed => deadline,

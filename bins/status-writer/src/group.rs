@@ -1,25 +1,25 @@
-//! One group's task: the loop that keeps its records, with the clients of this program.
+//! One group's task: runs the record loop with the production clients.
 
 use std::sync::Arc;
 
 use bloodraven_bus::{Connection, NatsBus, ask_site};
-use bloodraven_controllers::status_writer::group::{FactResult, GroupRecords, LOOK, RecordInput};
-use bloodraven_controllers::status_writer::record_writer::Looks;
+use bloodraven_controllers::status_writer::group::{FactResult, GroupRecords, RecordInput, SITE_PROBE_TIMEOUT};
+use bloodraven_controllers::status_writer::record_writer::SiteProber;
 use bloodraven_controllers::status_writer::router::GroupInputs;
 use bloodraven_kubernetes::KubernetesStore;
+use bloodraven_runtime::{Acknowledgement, BusOnlyConfig, Clients};
 use bloodraven_service::metrics::{MessageCounter, MessageResult};
 use bloodraven_service::{Context, SystemClock, Tasks};
 use bloodraven_types::GroupKey;
-use bloodraven_worker::{Acknowledgement, BusOnlyConfig, Clients};
 use futures::{FutureExt as _, StreamExt as _};
 use tokio_util::sync::CancellationToken;
 
 use crate::report;
 
-/// One thing for a group's records.
+/// An input to a group's record loop.
 pub(crate) type Input = RecordInput<Acknowledgement>;
 
-/// What a group's task needs.
+/// The dependencies of a group's task.
 #[derive(Clone)]
 pub(crate) struct GroupTask {
     pub(crate) tasks: Tasks,
@@ -44,13 +44,13 @@ impl GroupTask {
         }
     }
 
-    /// Keeps the group's records until the group is gone or the process stops.
+    /// Maintains the group's records until the group is deleted or the process stops.
     pub(crate) async fn run(self, GroupInputs { key, mailbox, pending }: GroupInputs<Acknowledgement>) {
-        let looks = self.looks(&key);
+        let site_prober = self.site_prober(&key);
         let records = GroupRecords::new((self.store, self.bus, self.clock), key, Arc::new(report::report))
             .with_pending_facts(pending)
-            .looking(looks);
-        let heard = mailbox.take_until(self.cancel.cancelled());
+            .with_site_prober(site_prober);
+        let inputs = mailbox.take_until(self.cancel.cancelled());
         let messages = self.messages;
         let count = |name, result| {
             let result = match result {
@@ -59,16 +59,16 @@ impl GroupTask {
             };
             messages.count(name, result);
         };
-        records.run(heard, &count).await;
+        records.run(inputs, &count).await;
     }
 
-    /// Has servers looked at by the group's topology manager.
-    fn looks(&self, key: &GroupKey) -> Looks {
+    /// Probes servers through the group's topology manager.
+    fn site_prober(&self, key: &GroupKey) -> SiteProber {
         let (connection, key) = (self.connection.clone(), key.clone());
         Arc::new(move |site| {
             let (connection, key) = (connection.clone(), key.clone());
             async move {
-                let seen = ask_site(&connection, &key, &site, LOOK).await;
+                let seen = ask_site(&connection, &key, &site, SITE_PROBE_TIMEOUT).await;
                 seen.unwrap_or_default()
             }
             .boxed()

@@ -1,4 +1,4 @@
-//! Feeds the router with the facts of the bus and the changes that the watch shows.
+//! Feeds the router with facts from the bus and changes from the watch.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use bloodraven_controllers::status_writer::router::Router;
 use bloodraven_kubernetes::{GroupEvent, watch_groups};
 use bloodraven_messages::latest::{Payload, SubjectFilter};
 use bloodraven_ports::Clock as _;
+use bloodraven_runtime::{Acknowledgement, BusOnlyConfig, Clients};
 use bloodraven_service::{BoxError, Context};
 use bloodraven_types::GroupKey;
-use bloodraven_worker::{Acknowledgement, BusOnlyConfig, Clients};
 use futures::StreamExt;
 
 use crate::group::{GroupTask, Input};
 
-/// The loop is alive while it goes round at least this often or waits.
-const HEARTBEAT: Duration = Duration::from_secs(60);
+/// The loop is alive while it waits, or iterates at least this often.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Begins to keep records.
+/// Starts the loop that routes facts and changes.
 pub(crate) async fn spawn(context: &Context<BusOnlyConfig>, clients: &Clients) -> Result<(), BoxError> {
     let options = InboxOptions {
         durable: context.binary.to_owned(),
@@ -27,7 +27,7 @@ pub(crate) async fn spawn(context: &Context<BusOnlyConfig>, clients: &Clients) -
     };
     let mut inbox = Inbox::open(&clients.connection, options).await?;
     let ready = context.health.check("groups");
-    let heartbeat = context.health.heartbeat("facts", HEARTBEAT);
+    let heartbeat = context.health.heartbeat("facts", HEARTBEAT_TIMEOUT);
     let cancel = context.cancel.clone();
     let mut events = watch_groups(clients.client.clone(), clients.namespace.as_deref());
     let mut groups = Groups {
@@ -36,22 +36,22 @@ pub(crate) async fn spawn(context: &Context<BusOnlyConfig>, clients: &Clients) -
     };
     context.tasks.spawn_loop("facts", async move {
         loop {
-            let turn = heartbeat.idle(async {
-                // In no order: a flood of facts about one group must not hide the changes of the others.
+            let next = heartbeat.idle(async {
+                // Not biased: a flood of facts about one group must not starve the changes of the others.
                 tokio::select! {
                     () = cancel.cancelled() => None,
-                    delivery = inbox.next() => delivery.map(Turn::Told),
-                    event = events.next() => event.map(Turn::Seen),
+                    delivery = inbox.next() => delivery.map(Next::Fact),
+                    event = events.next() => event.map(Next::Watch),
                 }
             });
-            match turn.await {
-                Some(Turn::Told(delivery)) => groups.told(delivery),
-                Some(Turn::Seen(GroupEvent::Listed)) => ready.ready(),
-                Some(Turn::Seen(GroupEvent::Applied(group))) => {
+            match next.await {
+                Some(Next::Fact(delivery)) => groups.route_fact(delivery),
+                Some(Next::Watch(GroupEvent::Listed)) => ready.ready(),
+                Some(Next::Watch(GroupEvent::Applied(group))) => {
                     groups.post(group.key.clone(), Input::Changed(group.into()));
                 }
-                Some(Turn::Seen(GroupEvent::Deleted { key, .. })) => groups.post(key, Input::Deleted),
-                Some(Turn::Seen(GroupEvent::Unreadable { key, problem })) => {
+                Some(Next::Watch(GroupEvent::Deleted { key, .. })) => groups.post(key, Input::Deleted),
+                Some(Next::Watch(GroupEvent::Unreadable { key, problem })) => {
                     groups.post(key, Input::Unreadable(problem))
                 }
                 None => break,
@@ -64,10 +64,10 @@ pub(crate) async fn spawn(context: &Context<BusOnlyConfig>, clients: &Clients) -
     Ok(())
 }
 
-/// What one turn of the loop brought.
-enum Turn {
-    Told(Delivery),
-    Seen(GroupEvent),
+/// The input of one loop iteration.
+enum Next {
+    Fact(Delivery),
+    Watch(GroupEvent),
 }
 
 struct Groups {
@@ -76,7 +76,7 @@ struct Groups {
 }
 
 impl Groups {
-    fn told(&mut self, delivery: Delivery) {
+    fn route_fact(&mut self, delivery: Delivery) {
         let message = delivery.message();
         let Payload::Fact(fact) = &message.payload else {
             delivery.done();
@@ -87,8 +87,8 @@ impl Groups {
         self.post(about.group.clone(), Input::Fact { about, fact, receipt });
     }
 
-    fn post(&mut self, key: GroupKey, mail: Input) {
-        if let Some(inputs) = self.router.post(key, mail, self.context.clock.monotonic()) {
+    fn post(&mut self, key: GroupKey, input: Input) {
+        if let Some(inputs) = self.router.post(key, input, self.context.clock.monotonic()) {
             let name = format!("group {}", inputs.key);
             self.context.tasks.spawn(name, self.context.clone().run(inputs));
         }

@@ -1,4 +1,4 @@
-//! `bloodraven-status-writer`: keeps the record of every run.
+//! `bloodraven-status-writer`: maintains the record of every run.
 
 mod group;
 mod inputs;
@@ -6,14 +6,14 @@ mod report;
 
 use std::process::ExitCode;
 
+use bloodraven_runtime::{BusOnlyConfig, Clients, lead};
 use bloodraven_service::{BoxError, Context, Service};
-use bloodraven_worker::{BusOnlyConfig, Clients, lead};
 
 fn main() -> ExitCode {
     Service::new(
         "status-writer",
         env!("CARGO_PKG_VERSION"),
-        "Keeps the record of every run: commits, then speaks.",
+        "Records every failover in the group's status, then issues the commands for its next step.",
     )
     .describe(report::describe)
     .buckets(report::DURATION, report::DURATION_BUCKETS)
@@ -24,7 +24,7 @@ fn main() -> ExitCode {
     .run(|context| lead(context, start))
 }
 
-/// This replica leads: begins to hear facts and to watch groups, and returns.
+/// Starts receiving facts and watching groups when this replica becomes the leader.
 async fn start(context: Context<BusOnlyConfig>, clients: Clients) -> Result<(), BoxError> {
     inputs::spawn(&context, &clients).await
 }

@@ -1,49 +1,53 @@
-//! What a committed step is to the metrics and the log.
+//! Turns the effects of a committed step into metrics and log lines.
 
 use std::time::Duration;
 
-use bloodraven_failover::{Effect, LogLine, outage};
+use bloodraven_failover::status::outage;
+use bloodraven_failover::{Effect, LogLine};
 use bloodraven_types::Group;
-use bloodraven_types::words::EmergencyOutcome;
+use bloodraven_types::enums::EmergencyOutcome;
 
 /// The duration of a run, from its start to its end.
 pub(crate) const DURATION: &str = "bloodraven_planned_failover_duration_seconds";
-/// Its bounds, in seconds.
+/// The buckets of the duration histograms, in seconds.
 pub(crate) const DURATION_BUCKETS: &[f64] = &[1.0, 2.0, 5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0];
 /// How long a target took to apply the fenced set.
 pub(crate) const LAG_WAIT: &str = "bloodraven_planned_failover_lag_wait_seconds";
-/// Its bounds, in seconds.
+/// The buckets of [`LAG_WAIT`], in seconds.
 pub(crate) const LAG_WAIT_BUCKETS: &[f64] = &[0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 120.0, 300.0];
 const RUNS: &str = "bloodraven_planned_failovers_total";
-/// Cache promotions, wherever they are counted.
+/// Cache promotions. Other controllers count into the same metric.
 const CACHE_PROMOTIONS: &str = "bloodraven_dragonfly_promotions_total";
 const FAILOVERS: &str = "bloodraven_failovers_total";
 const EMERGENCIES: &str = "bloodraven_emergency_failovers_total";
-/// The duration of an emergency, from the first report of the loss to the end.
+/// The duration of an emergency failover, from the first report of the loss to completion.
 pub(crate) const EMERGENCY_DURATION: &str = "bloodraven_emergency_failover_duration_seconds";
-/// For how long no application could write because of a run.
+/// The write outage caused by a run.
 pub(crate) const OUTAGE: &str = "bloodraven_write_outage_seconds";
-/// From the intent of a fence to its proof.
+/// The time from recording a fence's intent to proving the fence.
 pub(crate) const FENCE: &str = "bloodraven_fence_wait_seconds";
-/// The bounds of both, in seconds: records have their times to the second.
+/// The buckets of [`OUTAGE`] and [`FENCE`], in seconds. Timestamps in records have a resolution of one second.
 pub(crate) const OUTAGE_BUCKETS: &[f64] = &[1.0, 2.0, 4.0, 6.0, 10.0, 15.0, 30.0, 60.0, 120.0, 300.0];
 const DEFERRED: &str = "bloodraven_planned_failovers_deferred_total";
 
 pub(crate) fn describe() {
     metrics::describe_counter!(RUNS, "Planned failovers that ended, by requested site and outcome.");
     metrics::describe_counter!(FAILOVERS, "Automatic failovers that promoted a site.");
-    metrics::describe_counter!(EMERGENCIES, "Emergencies that ended, by chosen site and outcome.");
+    metrics::describe_counter!(
+        EMERGENCIES,
+        "Emergency failovers that ended, by chosen site and outcome."
+    );
     metrics::describe_histogram!(
         EMERGENCY_DURATION,
-        "Seconds from the first report of a primary's loss to the end of its emergency."
+        "Seconds from the first report of a primary's loss to the end of the emergency failover."
     );
     metrics::describe_histogram!(
         OUTAGE,
-        "Seconds without a writable primary because of a run, by its kind and its target site; one sample a run."
+        "Write outage in seconds caused by a failover, by kind and target site. One sample per failover."
     );
     metrics::describe_histogram!(
         FENCE,
-        "Seconds from the intent of a planned failover's fence to its proof: what blocks a fence shows here."
+        "Seconds from requesting a planned failover's fence to confirming it. Sessions that block the fence increase this."
     );
     metrics::describe_counter!(DEFERRED, "Planned failovers that were deferred, by group and reason.");
     metrics::describe_counter!(
@@ -56,11 +60,11 @@ pub(crate) fn describe() {
     );
     metrics::describe_histogram!(
         LAG_WAIT,
-        "Seconds until the target had applied the fenced set, one sample a run."
+        "Seconds until the target had applied the fenced GTID set. One sample per failover."
     );
 }
 
-/// Hears every effect after its commit (PF-OBS-03, PF-OBS-05).
+/// Reports an effect after its commit (PF-OBS-03, PF-OBS-05).
 pub(crate) fn report(group: &Group, effect: &Effect) {
     let run = group.run();
     let run_id = run.map(|run| run.run_id.to_string()).unwrap_or_default();
@@ -86,7 +90,7 @@ pub(crate) fn report(group: &Group, effect: &Effect) {
                 if let Some(fence) = spans.fence {
                     metrics::histogram!(FENCE, "target_site" => target.to_string()).record(fence.as_secs_f64());
                 }
-                without_writer("planned", target.as_str(), spans.outage);
+                record_write_outage("planned", target.as_str(), spans.outage);
             }
         }
         Effect::LagWaited { target, duration } => {
@@ -120,7 +124,7 @@ pub(crate) fn report(group: &Group, effect: &Effect) {
             metrics::counter!(EMERGENCIES, &labels).increment(1);
             metrics::histogram!(EMERGENCY_DURATION, &labels).record(duration.as_secs_f64());
             let run = group.status.emergency.as_deref();
-            without_writer("emergency", &target, run.and_then(outage::of_emergency));
+            record_write_outage("emergency", &target, run.and_then(outage::of_emergency));
         }
         Effect::Log(line) => log(group, &run_id, line),
         Effect::Released { why } => {
@@ -129,13 +133,13 @@ pub(crate) fn report(group: &Group, effect: &Effect) {
     }
 }
 
-fn without_writer(kind: &'static str, target: &str, outage: Option<Duration>) {
+fn record_write_outage(kind: &'static str, target: &str, outage: Option<Duration>) {
     if let Some(outage) = outage {
         metrics::histogram!(OUTAGE, "kind" => kind, "target_site" => target.to_owned()).record(outage.as_secs_f64());
     }
 }
 
-/// The log lines that the contract names, with their fields.
+/// Writes the log lines that the contract specifies, with their fields.
 fn log(group: &Group, run: &str, line: &LogLine) {
     let (group, text) = (&group.key, line.text());
     match line {

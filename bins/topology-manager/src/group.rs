@@ -1,4 +1,5 @@
-//! One group's tasks, with the clients of this program: the shipped loops, its sign of life, and looks for programs that reach no server.
+//! Starts one group's tasks with this binary's clients: the controller loops, presence replies, and site probes for
+//! components that have no access to the servers.
 
 use std::sync::Arc;
 
@@ -7,16 +8,16 @@ use bloodraven_controllers::common::probe;
 use bloodraven_controllers::common::watched_groups::GroupFeed;
 use bloodraven_controllers::topology_manager::group;
 use bloodraven_controllers::topology_manager::steps::Generation;
-use bloodraven_failover::detection::PrimarySight;
+use bloodraven_failover::health::detection::PrimarySight;
 use bloodraven_ports::Actor;
+use bloodraven_runtime::{DatabaseContext, GroupTools};
 use bloodraven_service::{SystemClock, Tasks};
 use bloodraven_types::{Group, GroupKey, SiteName};
-use bloodraven_worker::{DatabaseContext, GroupTools};
 use futures::FutureExt;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// The answers to programs that ask whether the group is looked after.
+/// Replies to components that ask whether the group has a topology manager.
 struct PresenceAnswers {
     presence: Presence,
     clock: SystemClock,
@@ -28,7 +29,7 @@ impl group::Presence for PresenceAnswers {
     }
 }
 
-/// Begins to look after a group. The tasks end with the token, or when the feed is dropped.
+/// Starts managing a group. The tasks stop when the token is cancelled or the feed is dropped.
 pub(crate) fn spawn(
     tasks: &Tasks,
     tools: GroupTools,
@@ -37,7 +38,7 @@ pub(crate) fn spawn(
     generation: Generation,
 ) {
     let key = feed.latest().key.clone();
-    let looks = answer_looks(
+    let looks = serve_probe_requests(
         tools.ctx.clone(),
         connection.clone(),
         feed.subscribe(),
@@ -55,14 +56,14 @@ async fn presence_answers(connection: Connection, key: GroupKey, clock: SystemCl
     match Presence::of(&connection, Actor::TopologyManager(&key)).await {
         Ok(presence) => Some(PresenceAnswers { presence, clock }),
         Err(error) => {
-            tracing::error!(group = %key, %error, "programs that ask are not told that the group is looked after");
+            tracing::error!(group = %key, %error, "cannot subscribe to presence requests; the group will appear to have no topology manager");
             None
         }
     }
 }
 
-/// Looks at the server of a site whenever a program that reaches none asks.
-async fn answer_looks(
+/// Probes a site's server on request, for components that have no access to the servers.
+async fn serve_probe_requests(
     ctx: DatabaseContext,
     connection: Connection,
     group: watch::Receiver<Arc<Group>>,
@@ -82,6 +83,6 @@ async fn answer_looks(
         }
     };
     if let Some(Err(error)) = cancel.run_until_cancelled(Box::pin(answered)).await {
-        tracing::error!(group = %key, %error, "programs that ask get no look at the group's servers");
+        tracing::error!(group = %key, %error, "cannot serve site probe requests from other components");
     }
 }

@@ -1,4 +1,4 @@
-//! `bloodraven-topology-manager`: knows what every site does, and probes the claim.
+//! `bloodraven-topology-manager`: monitors every site and runs the checks that precede a claim.
 
 mod group;
 mod report;
@@ -9,18 +9,18 @@ use std::process::ExitCode;
 use bloodraven_controllers::topology_manager::TopologyManager;
 use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
 use bloodraven_controllers::topology_manager::steps::Steps;
+use bloodraven_runtime::{Clients, DatabaseConfig, lead, serve};
 use bloodraven_service::config::Config as _;
 use bloodraven_service::{BoxError, Context, Service};
-use bloodraven_worker::{Clients, DatabaseConfig, lead, serve};
 
 fn main() -> ExitCode {
-    let purpose = "Knows what every site does, probes the claim and keeps followers at the primary.";
+    let purpose = "Monitors every site, checks failover preconditions and keeps replicas replicating from the primary.";
     Service::new("topology-manager", env!("CARGO_PKG_VERSION"), purpose)
         .describe(report::describe)
         .run(|context| lead(context, start))
 }
 
-/// This replica leads: begins to probe and returns.
+/// Runs once this controller pod is the leader: starts the probes and returns.
 async fn start(context: Context<DatabaseConfig>, clients: Clients) -> Result<(), BoxError> {
     let ctx = clients.step_context(context.binary, &context.config.common().mysql);
     let steps = Steps::default();

@@ -1,4 +1,4 @@
-//! What the probes are to the metrics.
+//! The topology manager's metrics.
 
 use std::fmt::Display;
 
@@ -13,7 +13,7 @@ const TRANSITIONS: &str = "bloodraven_state_transitions_total";
 const SITE_STATE: &str = "bloodraven_site_state";
 const LAG: &str = "bloodraven_replication_lag_seconds";
 const WRITABLE_SITES: &str = "bloodraven_writable_sites";
-const WITHOUT: &str = "bloodraven_without_writable_site_seconds";
+const WITHOUT_WRITABLE_SITE: &str = "bloodraven_without_writable_site_seconds";
 const REASSERTS: &str = "bloodraven_primary_reassert_total";
 const FENCES: &str = "bloodraven_site_fences_total";
 const DIVERGENT: &str = "bloodraven_divergent_transactions";
@@ -28,8 +28,11 @@ const RECLONES: &str = "bloodraven_reclone_operations_total";
 const SPLITS: &str = "bloodraven_split_brain_auto_resolve_total";
 
 pub(crate) fn describe() {
-    metrics::describe_histogram!(POLL_LATENCY, "Seconds that one look at a site took, answered or not.");
-    metrics::describe_counter!(TRANSITIONS, "Changes of a site's state.");
+    metrics::describe_histogram!(
+        POLL_LATENCY,
+        "Duration of one site probe in seconds, whether or not the site responded."
+    );
+    metrics::describe_counter!(TRANSITIONS, "Site state transitions.");
     metrics::describe_gauge!(SITE_STATE, "1 for the state a site is in, 0 for the others.");
     metrics::describe_gauge!(
         LAG,
@@ -42,11 +45,11 @@ pub(crate) fn describe() {
     );
     metrics::describe_gauge!(
         WRITABLE_SITES,
-        "How many sites of a group are writable; anything but 1 wants a look."
+        "Number of writable sites in a group; investigate any value other than 1."
     );
     metrics::describe_gauge!(
-        WITHOUT,
-        "Seconds since a site of the group was seen to take writes; 0 while one is. A planned failover makes it rise for moments."
+        WITHOUT_WRITABLE_SITE,
+        "Seconds since a site of the group last accepted writes; 0 while one does. Rises briefly during a planned failover."
     );
     metrics::describe_counter!(
         REASSERTS,
@@ -54,37 +57,37 @@ pub(crate) fn describe() {
     );
     metrics::describe_counter!(
         FENCES,
-        "Sites that were fenced because they must not take writes, by cause: never-promoted or split-brain."
+        "Sites fenced because they must not accept writes, by cause: never-promoted or split-brain."
     );
     metrics::describe_gauge!(DIVERGENT, "Transactions of a site that the primary does not have.");
     metrics::describe_gauge!(
         NEEDS_RECLONE,
-        "1 for a site that can follow the primary only once its data is replaced by a copy."
+        "1 for a site that must be recloned before it can replicate from the primary."
     );
     metrics::describe_gauge!(
         SIDECAR_UNREADY,
-        "1 for a candidate whose sidecar does not answer the topology manager, or has a problem."
+        "1 for a candidate whose sidecar does not respond to the topology manager or reports a problem."
     );
-    metrics::describe_gauge!(RECLONING, "1 for a site whose data is being replaced by a copy.");
+    metrics::describe_gauge!(RECLONING, "1 for a site that is being recloned.");
     metrics::describe_gauge!(
         HELD,
-        "1 while an automation hold stands: nothing acts on the group until an administrator acknowledges it."
+        "1 while an automation hold is in effect: automation is paused for the group until an administrator acknowledges the hold."
     );
     metrics::describe_gauge!(
         IN_FLIGHT,
-        "1 while a run is under way, by its kind: planned or emergency. A deferred one is not."
+        "1 while a failover is in progress, by kind: planned or emergency. A deferred failover does not count."
     );
-    metrics::describe_counter!(RECLONES, "Copies that were begun to replace the data of a site.");
+    metrics::describe_counter!(RECLONES, "Clone operations started to replace a site's data.");
     metrics::describe_counter!(
         SPLITS,
-        "Second writers that were fenced by themselves, by the site that was kept for it."
+        "Additional writable sites fenced automatically to resolve a split brain, by the site that was kept."
     );
 }
 
-/// Counts and gauges what the loops of a group report.
+/// Updates the metrics from a report of a group's loops.
 #[expect(
     clippy::cast_precision_loss,
-    reason = "a group has at most 16 sites, and 2^53 transactions are not to be told from their neighbours"
+    reason = "a group has at most 16 sites, and a gauge need not be exact above 2^53 transactions"
 )]
 pub(crate) fn report(group: &GroupKey, report: Report<'_>) {
     match report {
@@ -97,7 +100,9 @@ pub(crate) fn report(group: &GroupKey, report: Report<'_>) {
         }
         Report::Site(role, status) => self::site(group, role, status),
         Report::Writable(sites) => metrics::gauge!(WRITABLE_SITES, &labels(group, &[])).set(sites as f64),
-        Report::WithoutWritable(time) => metrics::gauge!(WITHOUT, &labels(group, &[])).set(time.as_secs_f64()),
+        Report::WithoutWritable(time) => {
+            metrics::gauge!(WITHOUT_WRITABLE_SITE, &labels(group, &[])).set(time.as_secs_f64())
+        }
         Report::Reasserted(site) => metrics::counter!(REASSERTS, &labels(group, &[("site", site)])).increment(1),
         Report::Fenced(site, cause) => {
             metrics::counter!(FENCES, &labels(group, &[("site", site), ("cause", &cause)])).increment(1);
@@ -114,8 +119,8 @@ pub(crate) fn report(group: &GroupKey, report: Report<'_>) {
         Report::Recloning(site, is_live) => {
             metrics::gauge!(RECLONING, &labels(group, &[("site", &site)])).set(f64::from(u8::from(is_live)));
         }
-        Report::SidecarUnready(site, is_so) => {
-            metrics::gauge!(SIDECAR_UNREADY, &labels(group, &[("site", &site)])).set(f64::from(u8::from(is_so)));
+        Report::SidecarUnready(site, is_unready) => {
+            metrics::gauge!(SIDECAR_UNREADY, &labels(group, &[("site", &site)])).set(f64::from(u8::from(is_unready)));
         }
         Report::Held(held) => metrics::gauge!(HELD, &labels(group, &[])).set(f64::from(u8::from(held))),
         Report::InFlight(kind, is_live) => {
@@ -133,7 +138,7 @@ fn labels(group: &GroupKey, own: &[(&'static str, &dyn Display)]) -> Vec<(&'stat
 
 #[expect(
     clippy::cast_precision_loss,
-    reason = "a lag of 2^53 seconds is not to be told from its neighbours"
+    reason = "a gauge need not be exact above 2^53 seconds of lag"
 )]
 fn site(group: &GroupKey, role: SiteRole, status: &SiteStatus) {
     let mut labels = labels(group, &[("site", &status.name), ("role", &role)]);

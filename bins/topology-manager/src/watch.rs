@@ -1,16 +1,16 @@
-//! Which groups there are: one task a group, made anew when its spec changes.
+//! Watches the groups and runs one set of tasks per group. The tasks restart when the group's spec changes.
 
 use std::sync::Arc;
 
-use bloodraven_controllers::common::watched_groups::{GroupNews, look_after};
+use bloodraven_controllers::common::watched_groups::{GroupNews, supervise_groups};
+use bloodraven_controllers::topology_manager::can_keep_tasks;
 use bloodraven_controllers::topology_manager::dry_run_requests::answer_all;
-use bloodraven_controllers::topology_manager::goes_on;
 use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
 use bloodraven_controllers::topology_manager::steps::Steps;
+use bloodraven_runtime::{Clients, DatabaseConfig, DatabaseContext, DryRuns, GroupTools, group_news};
 use bloodraven_service::Context;
-use bloodraven_sidecars::SidecarClient;
+use bloodraven_sidecar_api::SidecarClient;
 use bloodraven_types::RunId;
-use bloodraven_worker::{Clients, DatabaseConfig, DatabaseContext, DryRuns, GroupTools, group_news};
 use futures::StreamExt;
 
 use crate::{group, report};
@@ -33,7 +33,7 @@ pub(crate) fn spawn(
     let (cancel, tasks) = (context.cancel.clone(), context.tasks.clone());
     let (connection, bus, ids) = (clients.connection.clone(), clients.bus.clone(), context.ids);
     let dry_runs = DryRuns::of(clients);
-    let groups = look_after(news, goes_on, move |feed| {
+    let groups = supervise_groups(news, can_keep_tasks, move |feed| {
         let key = &feed.latest().key;
         let generation = steps.generation(key);
         let name = format!("dry runs {key}");

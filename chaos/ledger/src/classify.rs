@@ -1,36 +1,36 @@
-//! What an error says about the write it answered: refused, or unknown.
+//! Classifies a failed write as refused or of unknown outcome.
 
 use mysql_async::{Error, IoError, ServerError};
 
 use crate::UnconfirmedKind;
 
-/// Server errors after which the row may have been committed all the same.
+/// Server errors after which the row may still have been committed.
 ///
 /// 1053 shutdown in progress, 1105 unknown error, 1180 error during COMMIT, 1317 interrupted, 1598 binary log failed,
-/// 3032 offline mode (it ends sessions in mid-statement), 3100 a hook around the commit failed, 3169 session killed.
-const OPEN_ENDED: [u16; 8] = [1053, 1105, 1180, 1317, 1598, 3032, 3100, 3169];
+/// 3032 offline mode (kills sessions mid-statement), 3100 a commit hook failed, 3169 session killed.
+const AMBIGUOUS_ERROR_CODES: [u16; 8] = [1053, 1105, 1180, 1317, 1598, 3032, 3100, 3169];
 
 /// The code of a write that took longer than the statement timeout.
 pub(crate) const STATEMENT_TIMEOUT: &str = "statement-timeout";
 /// The code of a connection that took longer than the connect timeout.
 pub(crate) const CONNECT_TIMEOUT: &str = "connect-timeout";
-/// The code of an answer to an INSERT that carries no id.
+/// The code of an `INSERT` response that carries no id.
 pub(crate) const NO_ID: &str = "no-id";
 
-/// What an error says about the write that was under way.
+/// Classifies the write that was in flight when `error` occurred.
 ///
-/// Unknown is the safe side: an unknown write is never counted as a promise, so nothing is lost by calling one unknown
-/// that was in truth never sent.
+/// Unknown is the safe default: an unknown write never counts as acknowledged, so it is harmless to classify a write
+/// that was never sent as unknown.
 pub(crate) fn outcome(error: &Error) -> UnconfirmedKind {
     match error {
-        Error::Server(ServerError { code, .. }) if !OPEN_ENDED.contains(code) => UnconfirmedKind::Refused,
+        Error::Server(ServerError { code, .. }) if !AMBIGUOUS_ERROR_CODES.contains(code) => UnconfirmedKind::Refused,
         Error::Server(_) | Error::Io(_) | Error::Driver(_) | Error::Other(_) | Error::Url(_) => {
             UnconfirmedKind::Unknown
         }
     }
 }
 
-/// The code under which an error is counted: the server's number, or a word.
+/// Returns the code under which an error is counted: the MySQL error number, or a name.
 pub(crate) fn code(error: &Error) -> String {
     match error {
         Error::Server(ServerError { code, .. }) => code.to_string(),
@@ -61,7 +61,7 @@ mod tests {
     fn an_open_outcome_is_never_called_refused() {
         assert_eq!(outcome(&server(1290)), UnconfirmedKind::Refused);
         assert_eq!(code(&server(1290)), "1290");
-        for open in OPEN_ENDED {
+        for open in AMBIGUOUS_ERROR_CODES {
             assert_eq!(outcome(&server(open)), UnconfirmedKind::Unknown);
         }
         let lost = Error::Io(IoError::Io(std::io::ErrorKind::UnexpectedEof.into()));

@@ -1,7 +1,7 @@
-//! The ledger's own time: a wall-clock anchor taken once per run, carried on by the monotonic clock.
+//! The ledger's timeline: a wall-clock anchor taken once per run and advanced by the monotonic clock.
 //!
-//! A clock step during a run, which is one of the faults it has to sit through, so moves no recorded time. Runs that share
-//! a store are compared by their anchors: between their starts the wall clock has to be right.
+//! A clock step during a run, which is one of the faults under test, therefore shifts no recorded time. Runs that share
+//! a store are compared by their anchors, so the wall clock must be correct between their starts.
 
 use std::fmt;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -24,7 +24,7 @@ pub(crate) struct Timeline {
 /// One reading of both clocks.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stamp {
-    /// Nanoseconds of monotonic time since the run's anchor; what the report reckons with.
+    /// Nanoseconds of monotonic time since the run's anchor. The report uses this value.
     pub(crate) monotonic: i64,
     /// Nanoseconds since the Unix epoch by the wall clock; kept to be compared with other logs.
     pub(crate) wall: i64,
@@ -37,8 +37,8 @@ impl MonotonicTime {
         Self(nanoseconds)
     }
 
-    /// The moment of a wall-clock time, for windows that were noted elsewhere. Times outside the years 1678 to 2262 are
-    /// moved to the nearest of the two.
+    /// Converts a wall-clock time, for windows that were recorded elsewhere. Times outside the years 1678 to 2262 are
+    /// clamped.
     #[must_use]
     pub fn from_timestamp(timestamp: Timestamp) -> Self {
         let nanoseconds = timestamp.as_nanosecond();
@@ -135,7 +135,8 @@ impl Timeline {
     reason = "the ledger stands outside the system under test and anchors its own timeline"
 )]
 fn wall_nanoseconds() -> i64 {
-    // A clock before 1970 is taken for 1970: the anchor only has to be readable, the differences are monotonic.
+    // A clock before 1970 is clamped to 1970. The anchor only has to be readable, because differences use the monotonic
+    // clock.
     nanoseconds(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 

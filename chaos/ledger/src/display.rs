@@ -1,4 +1,4 @@
-//! The report as a table for people.
+//! Human-readable rendering of the report.
 
 use std::fmt;
 
@@ -9,16 +9,16 @@ use crate::outage;
 use crate::report::Report;
 use crate::{DamagedWrite, ServerUuid};
 
-/// The most rows of a table that has no natural end.
-const ROWS: usize = 12;
-/// The most samples of damage in the table; the JSON has more.
-const SAMPLES: usize = 5;
+/// The maximum number of rows in an unbounded table.
+const MAX_ROWS: usize = 12;
+/// The maximum number of lost writes listed in the table; the JSON has more.
+const MAX_SAMPLES: usize = 5;
 
 impl fmt::Display for Report {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.write_servers(formatter)?;
         self.write_periods(formatter)?;
-        self.write_fates(formatter)?;
+        self.write_outcomes(formatter)?;
         self.write_times(formatter)?;
         self.write_errors(formatter)?;
         self.write_survivors(formatter)?;
@@ -78,7 +78,7 @@ impl Report {
             ],
             1,
         );
-        for period in self.periods.iter().take(ROWS) {
+        for period in self.periods.iter().take(MAX_ROWS) {
             table.add_row([
                 self.name(Some(&period.server)),
                 period.writes.to_string(),
@@ -90,14 +90,14 @@ impl Report {
             ]);
         }
         writeln!(formatter, "{table}")?;
-        let shown = u64::try_from(self.periods.len().min(ROWS)).unwrap_or(u64::MAX);
+        let shown = u64::try_from(self.periods.len().min(MAX_ROWS)).unwrap_or(u64::MAX);
         if self.period_count > shown {
             writeln!(formatter, "  … and {} more", self.period_count - shown)?;
         }
         writeln!(formatter)
     }
 
-    fn write_fates(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_outcomes(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut table = table(&["writer", "acknowledged", "intact", "gone", "stolen"], 1);
         let writers = self.per_writer.iter();
         for writer in writers {
@@ -127,7 +127,7 @@ impl Report {
 
     fn write_times(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(formatter, "overlap: {:.3} ms", self.overlap_ms)?;
-        for overlap in self.overlaps.iter().take(ROWS) {
+        for overlap in self.overlaps.iter().take(MAX_ROWS) {
             let servers: Vec<_> = overlap.servers.iter().map(|server| self.name(Some(server))).collect();
             let (start, end) = (overlap.start.time_of_day(), overlap.end.time_of_day());
             writeln!(
@@ -137,8 +137,8 @@ impl Report {
                 servers.join(" and ")
             )?;
         }
-        if self.overlaps.len() > ROWS {
-            writeln!(formatter, "  … and {} more", self.overlaps.len() - ROWS)?;
+        if self.overlaps.len() > MAX_ROWS {
+            writeln!(formatter, "  … and {} more", self.overlaps.len() - MAX_ROWS)?;
         }
         writeln!(formatter, "write outage: {:.3} ms", self.write_outage_ms)?;
         if let Some(longest) = outage::longest(self.gaps.iter()) {
@@ -163,7 +163,7 @@ impl Report {
         if let Some(column) = table.column_mut(3) {
             column.set_cell_alignment(CellAlignment::Left);
         }
-        for error in self.errors.iter().take(ROWS) {
+        for error in self.errors.iter().take(MAX_ROWS) {
             let text: String = error.sample.chars().take(90).collect();
             table.add_row([
                 error.code.clone(),
@@ -189,7 +189,7 @@ impl Report {
             return Ok(());
         }
         let mut table = table(&[kind, "key", "acknowledged by", "acked", "now held by"], 5);
-        for write in samples.iter().take(SAMPLES) {
+        for write in samples.iter().take(MAX_SAMPLES) {
             table.add_row([
                 format!("id {}", write.id),
                 write.key.to_string(),
@@ -201,7 +201,7 @@ impl Report {
         writeln!(formatter, "{table}\n")
     }
 
-    /// A server's readable name with enough of its uuid to tell two on one host apart.
+    /// Returns a server's name with enough of its UUID to distinguish two servers on one host.
     fn name(&self, server: Option<&ServerUuid>) -> String {
         let Some(server) = server else {
             return "no server".to_owned();

@@ -1,29 +1,29 @@
-//! What can go wrong in the ledger itself; the errors its writers meet are records, not these.
+//! Errors of the ledger itself. Errors that writers encounter are recorded as data instead.
 
 use std::io;
 
 /// An error of the ledger.
 #[derive(Debug, thiserror::Error)]
 pub enum LedgerError {
-    /// An option has no meaning.
+    /// An option is invalid.
     #[error("option {option} is {value:?}: {expected}")]
     Option {
         /// The option's name.
         option: &'static str,
-        /// What was given.
+        /// The rejected value.
         value: String,
-        /// What would have been right.
+        /// A description of the valid values.
         expected: &'static str,
     },
-    /// The store refused a statement.
+    /// A SQLite statement failed.
     #[error("the store {path} failed: {source}")]
     Store {
         /// The store's file.
         path: String,
-        /// What SQLite said.
+        /// The SQLite error.
         source: rusqlite::Error,
     },
-    /// The store was made by another version.
+    /// The store was created by another version.
     #[error("the store {path} has format {found}, this ledger reads format {expected}")]
     StoreFormat {
         /// The store's file.
@@ -33,45 +33,45 @@ pub enum LedgerError {
         /// The format of this version.
         expected: i64,
     },
-    /// The store holds something no ledger writes.
-    #[error("the store {path} holds {field} = {value:?}, which no ledger writes")]
+    /// The store contains an invalid value.
+    #[error("the store {path} contains an invalid value: {field} = {value:?}")]
     StoreContent {
         /// The store's file.
         path: String,
         /// The column.
         field: &'static str,
-        /// What stands there.
+        /// The invalid value.
         value: String,
     },
     /// The store's thread could not be started.
     #[error("the recording thread did not start: {source}")]
     Thread {
-        /// What the system said.
+        /// The operating system error.
         source: io::Error,
     },
     /// The store's thread or a writer panicked.
-    #[error("{task} ended with a panic")]
+    #[error("{task} panicked")]
     Panicked {
-        /// Which one.
+        /// The task that panicked.
         task: &'static str,
     },
     /// `start` was called outside a runtime.
     #[error("the ledger has to be started within a tokio runtime: {source}")]
     NoRuntime {
-        /// What tokio said.
+        /// The tokio error.
         source: tokio::runtime::TryCurrentError,
     },
-    /// A server did not answer a statement of the ledger's own (preparation, reading a survivor).
+    /// One of the ledger's own statements (preparing the table, reading a survivor) failed.
     #[error("{server} failed on {action}: {source}")]
     Server {
         /// The server's name or endpoint.
         server: String,
-        /// What was asked of it.
+        /// The operation that failed.
         action: &'static str,
-        /// What the client library said.
+        /// The MySQL client error.
         source: mysql_async::Error,
     },
-    /// A server took too long for a statement of the ledger's own.
+    /// One of the ledger's own statements timed out.
     #[error(
         "{server} did not finish {action} within {seconds} s; if the server is up, check SHOW PROCESSLIST there for a lock, or for a commit \
          that waits for a semi-sync ACK"
@@ -79,15 +79,15 @@ pub enum LedgerError {
     Deadline {
         /// The server's name or endpoint.
         server: String,
-        /// What was asked of it.
+        /// The operation that timed out.
         action: &'static str,
-        /// The time it had.
+        /// The timeout.
         seconds: u64,
     },
     /// A report needs at least one survivor and one run.
     #[error("no report: {missing}")]
     NothingToJudge {
-        /// What is missing.
+        /// The missing input.
         missing: &'static str,
     },
 }

@@ -1,4 +1,4 @@
-//! What the clients were told, as plain values: the input of the judgement.
+//! The recorded writes as plain values: the input to the evaluation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,7 +13,7 @@ use crate::MonotonicTime;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ServerUuid(Arc<str>);
 
-/// The key that one write, and no other, carries.
+/// The unique key of one write.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteKey(Arc<str>);
 
@@ -30,11 +30,11 @@ pub struct SessionNumber(pub u64);
 /// A write the server acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acknowledged {
-    /// Who wrote.
+    /// The writer that sent the write.
     pub writer: WriterNumber,
-    /// Over which connection.
+    /// The connection that carried the write.
     pub session: SessionNumber,
-    /// The server at the other end.
+    /// The server that acknowledged the write.
     pub server: ServerUuid,
     /// The write's key.
     pub key: WriteKey,
@@ -42,16 +42,16 @@ pub struct Acknowledged {
     pub id: u64,
     /// When the statement was sent.
     pub sent: MonotonicTime,
-    /// When the answer arrived.
+    /// When the response arrived.
     pub acked: MonotonicTime,
 }
 
 /// Why a write is not acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnconfirmedKind {
-    /// The server said that the row was not committed.
+    /// The server reported that the row was not committed.
     Refused,
-    /// No answer said what became of it.
+    /// The outcome is unknown.
     Unknown,
 }
 
@@ -60,7 +60,7 @@ pub enum UnconfirmedKind {
 pub struct Unconfirmed {
     /// Refused or unknown.
     pub kind: UnconfirmedKind,
-    /// Who wrote.
+    /// The writer that sent the write.
     pub writer: WriterNumber,
     /// The server at the other end.
     pub server: ServerUuid,
@@ -68,26 +68,26 @@ pub struct Unconfirmed {
     pub key: WriteKey,
     /// When the statement was sent.
     pub sent: MonotonicTime,
-    /// When it was given up or refused.
+    /// When the write was abandoned or refused.
     pub ended: MonotonicTime,
-    /// The server's error number, or a word for what the client saw.
+    /// The MySQL error number, or a name for a client-side error.
     pub code: String,
     /// The error's text.
     pub message: String,
 }
 
-/// A connection that did not come about.
+/// A failed connection attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectFailure {
     /// When it failed.
     pub at: MonotonicTime,
-    /// The server's error number, or a word for what the client saw.
+    /// The MySQL error number, or a name for a client-side error.
     pub code: String,
     /// The error's text.
     pub message: String,
 }
 
-/// A time in which writers were at work.
+/// The interval in which one run's writers were active.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Activity {
     /// The run's id, with which each of its keys begins.
@@ -102,23 +102,23 @@ pub struct Activity {
     pub last_seen: MonotonicTime,
 }
 
-/// All that a store remembers.
+/// The contents of a store.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     /// The runs.
     pub activities: Vec<Activity>,
     /// A readable name of each server, `host:port`.
     pub servers: BTreeMap<ServerUuid, String>,
-    /// The promises, in any order.
+    /// The acknowledged writes, in any order.
     pub acknowledged: Vec<Acknowledged>,
-    /// The writes that no client was promised.
+    /// The writes that were not acknowledged.
     pub unconfirmed: Vec<Unconfirmed>,
-    /// The connections that did not come about.
+    /// The failed connection attempts.
     pub connect_failures: Vec<ConnectFailure>,
 }
 
 impl History {
-    /// Both records as one. Sessions of the other keep apart from these, and so do writers, also those of its several runs.
+    /// Merges two histories. Sessions and writers stay distinct, including the writers of different runs in `other`.
     #[must_use]
     pub fn joined(mut self, other: Self) -> Self {
         let session = self.acknowledged.iter().map(|write| write.session.0 + 1).max();
@@ -155,7 +155,7 @@ impl History {
 }
 
 impl WriteKey {
-    /// The run that wrote it.
+    /// Returns the ID of the run that wrote this key.
     pub(crate) fn run(&self) -> &str {
         self.0.split('-').next().unwrap_or_default()
     }
@@ -172,7 +172,7 @@ impl Activity {
 macro_rules! text_newtype {
     ($name:ident) => {
         impl $name {
-            /// The text itself.
+            /// Returns the value as a string.
             #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0
@@ -221,7 +221,7 @@ mod tests {
     use super::{Acknowledged, Activity, History, SessionNumber, WriterNumber};
     use crate::MonotonicTime;
 
-    /// A record of these runs, in each of which two writers were told of one write.
+    /// Builds a history of these runs, each with two writers that have one acknowledged write.
     fn record(runs: &[&str]) -> History {
         let at = MonotonicTime::from_nanoseconds(0);
         let write = |run: &str, writer| Acknowledged {
@@ -247,7 +247,7 @@ mod tests {
         }
     }
 
-    /// In the record of several runs each client has a number of its own, so that the table has a line for it. spec: SB-03
+    /// In a history of several runs each client has its own number, and therefore its own row in the table. spec: SB-03
     #[test]
     fn writers_of_joined_records_keep_apart() {
         let history = record(&["z"]).joined(record(&["b", "a"]));

@@ -1,4 +1,4 @@
-//! The judgement: promises against the surviving history, without a socket or a clock.
+//! Evaluates acknowledged writes against the surviving history, without I/O or a clock.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -7,14 +7,14 @@ use crate::report::{DamagedWrite, ErrorCount, Period, Presence, Report, ServerRe
 use crate::table::{SurvivingRow, SurvivingTable};
 use crate::{LedgerError, MonotonicTime, ServerUuid, WriterNumber, outage, overlap};
 
-/// The most samples of each kind of damage.
-const SAMPLES: usize = 20;
-/// The most periods in a report; an overlap makes thousands.
-const PERIODS: usize = 100;
-/// The most outages in a report.
-const OUTAGES: usize = 1_000;
+/// The maximum number of samples of gone writes, and of stolen writes.
+const MAX_SAMPLES: usize = 20;
+/// The maximum number of periods in a report; an overlap produces thousands.
+const MAX_PERIODS: usize = 100;
+/// The maximum number of outages in a report.
+const MAX_OUTAGES: usize = 1_000;
 
-/// What became of a promise.
+/// The outcome of an acknowledged write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Intact,
@@ -36,7 +36,7 @@ impl<'a> Surviving<'a> {
         }
     }
 
-    /// A promise is kept when the id it named holds its key, and nowhere else.
+    /// A write is intact only if its acknowledged id holds its key.
     fn fate(&self, write: &Acknowledged) -> Fate {
         match self.by_id.get(&write.id) {
             Some(key) if *key == write.key.as_str() => Fate::Intact,
@@ -58,7 +58,7 @@ impl<'a> Surviving<'a> {
     }
 }
 
-/// Judges a history by the first survivor, and compares each other survivor with it.
+/// Evaluates a history against the first survivor, and compares the other survivors with the first.
 ///
 /// # Errors
 /// [`LedgerError::NothingToJudge`] without a survivor.
@@ -193,7 +193,7 @@ fn periods(acknowledged: &[Acknowledged]) -> (Vec<Period>, u64) {
             continue;
         };
         total += 1;
-        if periods.len() < PERIODS {
+        if periods.len() < MAX_PERIODS {
             periods.push(Period {
                 server: first.server.clone(),
                 writes: count(stretch.len()),
@@ -209,7 +209,7 @@ fn periods(acknowledged: &[Acknowledged]) -> (Vec<Period>, u64) {
     (periods, total)
 }
 
-/// The gaps longer than two ticks: a shorter one is within what the writers' own pace makes.
+/// Returns the gaps longer than two ticks. Shorter gaps result from the writers' own pacing.
 fn noteworthy(history: &History, gaps: &[outage::Outage]) -> Vec<outage::Outage> {
     let tick = history
         .activities
@@ -220,7 +220,7 @@ fn noteworthy(history: &History, gaps: &[outage::Outage]) -> Vec<outage::Outage>
     let shortest = tick.as_secs_f64() * 2_000.0;
     let mut outages: Vec<_> = gaps.iter().filter(|gap| gap.ms > shortest).cloned().collect();
     outages.sort_by(|one, other| other.ms.total_cmp(&one.ms));
-    outages.truncate(OUTAGES);
+    outages.truncate(MAX_OUTAGES);
     outages.sort_by_key(|outage| outage.from);
     outages
 }
@@ -256,7 +256,7 @@ fn samples<'a>(
 ) -> Vec<DamagedWrite> {
     judged
         .filter(|(_, fate)| *fate == wanted)
-        .take(SAMPLES)
+        .take(MAX_SAMPLES)
         .map(|(write, _)| DamagedWrite {
             writer: write.writer,
             key: write.key.clone(),

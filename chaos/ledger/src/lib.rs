@@ -1,26 +1,26 @@
-//! The ledger: it writes through a failover as an application would, remembers every acknowledgement outside the
-//! group, and judges afterwards what became of what the clients were promised.
+//! The ledger writes during a failover as an application would, records every acknowledgement outside the group, and
+//! then checks whether the acknowledged writes survived.
 //!
 //! [`Ledger::start`] runs writers that hold **one connection each**, insert one row per tick and record each
-//! acknowledged write in a SQLite file that no failover can touch. [`report`] reads that file and the surviving
-//! history and says how long no client could write, whether two servers acknowledged at once, and which acknowledged
-//! writes are intact, GONE or STOLEN. [`judge`] is the same without a socket.
+//! acknowledged write in a SQLite file that a failover cannot affect. [`report`] compares that file with the surviving
+//! history. It reports the write outage, whether two servers acknowledged writes at once, and which acknowledged writes
+//! are intact, GONE or STOLEN. [`judge`] does the same without network I/O.
 //!
 //! # What is recorded
 //!
-//! Every write has a key of its own and **one attempt**: a write that errors is never retried under its key, the next
-//! write has a new one. So a key is acknowledged, refused or of unknown outcome, and never two of them.
-//! * *acknowledged*: the server answered OK. Its time is taken when the answer arrives, not when it is stored.
-//! * *refused*: the server answered with an error that says the row was not committed (1290, for one).
+//! Every write has a unique key and **one attempt**: a failed write is never retried under the same key. Each key
+//! therefore has exactly one of three outcomes.
+//! * *acknowledged*: the server returned OK. The timestamp is taken on arrival, not when the record is stored.
+//! * *refused*: the server returned an error that means the row was not committed, such as 1290.
 //! * *unknown*: the connection was lost, or the statement timed out, between send and answer; or the answer is an error
-//!   that leaves the commit open. An unknown write was not promised: present or absent, it is no damage.
+//!   that leaves the commit undecided. An unknown write was not acknowledged, so its absence is not data loss.
 //!
-//! # What is damage
+//! # Data loss
 //!
-//! An acknowledged write is a promise: "row `id` holds your key". Looked up by its id in the surviving history it is
-//! *intact* (same key), *STOLEN* (the id holds another key) or *GONE* (no such id).
+//! An acknowledgement guarantees that row `id` holds the write's key. In the surviving history the write is *intact*
+//! (same key), *STOLEN* (the id holds another key) or *GONE* (the id does not exist).
 //!
-//! How overlap and outage are defined stands in [`overlap`] and [`outage`].
+//! See [`overlap`] and [`outage`] for the definitions of overlap and write outage.
 //!
 //! # Use
 //!

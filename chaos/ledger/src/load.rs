@@ -13,7 +13,7 @@ use crate::{LedgerError, MonotonicTime, ServerUuid, SessionNumber, TableName, Wr
 /// A session's place in the history and its server, by run and by number within the run.
 type Sessions = HashMap<(String, i64), (SessionNumber, ServerUuid)>;
 
-/// Reads everything a store remembers, and the table its runs wrote to. May be done while a ledger still writes.
+/// Reads a store's history and the name of the table that its runs wrote to. Safe to call while a ledger is writing.
 ///
 /// # Errors
 /// [`LedgerError`] when the file cannot be read, was made by another version, holds no run, or its runs wrote to
@@ -37,7 +37,7 @@ struct Reader {
     store: Store,
     connection: Connection,
     history: History,
-    /// Where each run stands in the history, and its anchor.
+    /// Each run's index in the history, and its anchor.
     starts: HashMap<String, (usize, i64)>,
 }
 
@@ -217,7 +217,7 @@ impl Reader {
         Ok(())
     }
 
-    /// A moment of a run's monotonic clock on the ledger's timeline; also keeps the run's last sign of life.
+    /// Converts a run's monotonic time to the ledger's timeline, and updates the run's `last_seen`.
     fn moment(&mut self, run_id: &str, monotonic: i64) -> Result<MonotonicTime, LedgerError> {
         let Some((index, started)) = self.starts.get(run_id).copied() else {
             return Err(self.foreign("run_id", run_id.to_owned()));

@@ -1,6 +1,6 @@
-//! `bloodraven-ledger`: writes through a failover and judges it.
+//! `bloodraven-ledger`: writes during a failover and checks for data loss and split brain.
 //!
-//! Exit status: 0 clean, 1 not clean, 64 wrong usage, 69 a server or the store could not be used.
+//! Exit status: 0 clean, 1 not clean, 64 usage error, 69 a server or the store is unavailable.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -19,7 +19,7 @@ const NOT_CLEAN: u8 = 1;
 const WRONG_USAGE: u8 = 64;
 const UNAVAILABLE: u8 = 69;
 
-/// Writes through a failover as an application would, and judges afterwards what became of what it was told.
+/// Write during a failover as an application would, then verify that every acknowledged write survived.
 #[derive(Debug, Parser)]
 #[command(name = "bloodraven-ledger", version)]
 struct Cli {
@@ -29,9 +29,9 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Writes and records every acknowledgement.
+    /// Write rows and record every acknowledgement.
     Write(WriteArguments),
-    /// Compares the record with the surviving history and gives the verdict.
+    /// Compare the recorded writes with the surviving servers and print a verdict.
     Report(ReportArguments),
 }
 
@@ -43,14 +43,14 @@ struct Credentials {
     /// Name of the environment variable that holds the password.
     #[arg(long, value_name = "VARIABLE", required_unless_present = "password_file")]
     password_env: Option<String>,
-    /// File whose text is the password.
+    /// File that contains the password.
     #[arg(long, value_name = "FILE", conflicts_with = "password_env")]
     password_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 struct WriteArguments {
-    /// Where to write, host:port; more than one are tried in turn at each reconnect.
+    /// Endpoint to write to. If repeated, the endpoints are tried in turn at each reconnect.
     #[arg(long = "endpoint", required = true, value_name = "HOST:PORT")]
     endpoints: Vec<Endpoint>,
     #[command(flatten)]
@@ -64,49 +64,49 @@ struct WriteArguments {
     /// Number of writers, each with one connection.
     #[arg(long, default_value_t = 4)]
     writers: usize,
-    /// Time from one write of a writer to its next.
+    /// Interval between writes, per writer.
     #[arg(long, default_value = "10ms", value_parser = duration)]
     tick: Duration,
-    /// How long a writer's turn is while writes fail.
+    /// Length of each writer's retry slot while writes fail. Writers retry one at a time.
     #[arg(long, default_value = "10ms", value_parser = duration)]
     slot: Duration,
-    /// How long a connection may take.
+    /// Timeout for connecting.
     #[arg(long, default_value = "1s", value_parser = duration)]
     connect_timeout: Duration,
-    /// How long a write may take.
+    /// Timeout for a write.
     #[arg(long, default_value = "1s", value_parser = duration)]
     statement_timeout: Duration,
-    /// Stop after this time; without it, on SIGINT or SIGTERM.
+    /// Stop after this duration. By default, run until SIGINT or SIGTERM.
     #[arg(long = "for", value_name = "DURATION", value_parser = duration)]
     duration: Option<Duration>,
-    /// Restart the first writer after this time, as a deployment does: it connects anew.
+    /// Reconnect the first writer after this duration, to simulate an application restart.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     restart_after: Option<Duration>,
-    /// The record, an SQLite file; an existing one is continued.
+    /// SQLite file in which to record the writes. An existing file is appended to.
     #[arg(long)]
     store: PathBuf,
-    /// Make the database and the table first.
+    /// Create the database and the table first.
     #[arg(long)]
     prepare: bool,
-    /// How long each step of --prepare may take.
+    /// Timeout for each step of --prepare.
     #[arg(long, default_value = "30s", value_parser = timeout)]
     timeout: Duration,
 }
 
 #[derive(Debug, Args)]
 struct ReportArguments {
-    /// The record; several are judged as one.
+    /// SQLite file recorded by `write`. If repeated, the files are evaluated together.
     #[arg(long = "store", required = true, value_name = "STORE")]
     stores: Vec<PathBuf>,
-    /// A server whose history survived; the first is the final primary, the others are compared with it.
+    /// A surviving server. List the final primary first; the others are compared with it.
     #[arg(long = "survivor", required = true, value_name = "NAME=HOST:PORT")]
     survivors: Vec<NamedEndpoint>,
     #[command(flatten)]
     credentials: Credentials,
-    /// Also write the report to this file.
+    /// Also write the report to this file as JSON.
     #[arg(long)]
     json: Option<PathBuf>,
-    /// How long each step at a survivor may take: connecting, catching up with the first survivor, reading the table.
+    /// Timeout for each step on a survivor: connecting, catching up with the first survivor, reading the table.
     #[arg(long, default_value = "30s", value_parser = timeout)]
     timeout: Duration,
 }
@@ -117,7 +117,7 @@ struct NamedEndpoint {
     endpoint: Endpoint,
 }
 
-/// What the user got wrong, as opposed to what went wrong.
+/// A usage error, as opposed to a runtime failure.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Usage(String);
@@ -128,9 +128,9 @@ impl FromStr for NamedEndpoint {
     fn from_str(text: &str) -> Result<Self, String> {
         let (name, endpoint) = text
             .split_once('=')
-            .ok_or_else(|| "NAME=HOST:PORT is meant".to_owned())?;
+            .ok_or_else(|| "expected NAME=HOST:PORT".to_owned())?;
         if name.is_empty() {
-            return Err("NAME=HOST:PORT is meant, the name is missing".to_owned());
+            return Err("expected NAME=HOST:PORT, but the name is missing".to_owned());
         }
         let endpoint = endpoint.parse().map_err(|error: LedgerError| error.to_string())?;
         Ok(Self {
@@ -141,7 +141,7 @@ impl FromStr for NamedEndpoint {
 }
 
 fn main() -> ExitCode {
-    // After a panic a release build would abort, and leave a core file with its password.
+    // A release build would abort on panic and leave a core file that contains the password.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);
@@ -155,7 +155,7 @@ fn main() -> ExitCode {
             } else {
                 ExitCode::SUCCESS
             };
-            // When even the message cannot be printed, the exit status still says it.
+            // If the message cannot be printed, the exit status still reports the error.
             return error.print().map_or(ExitCode::from(WRONG_USAGE), |()| wanted);
         }
     };
@@ -201,8 +201,8 @@ async fn write(arguments: WriteArguments) -> anyhow::Result<bool> {
         let endpoint = options.endpoints.first().context("no endpoint")?;
         prepare_within(endpoint, &options, arguments.timeout).await?;
     }
-    let mut terminate = signal(SignalKind::terminate()).context("SIGTERM cannot be caught")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT cannot be caught")?;
+    let mut terminate = signal(SignalKind::terminate()).context("cannot install the SIGTERM handler")?;
+    let mut interrupt = signal(SignalKind::interrupt()).context("cannot install the SIGINT handler")?;
     let running = Ledger::start(&options, &arguments.store)?;
     let restart = async {
         elapsed(arguments.restart_after).await;
@@ -237,8 +237,8 @@ async fn judge(arguments: ReportArguments) -> anyhow::Result<bool> {
         .collect();
     let report = report_within(&arguments.stores, &survivors, arguments.timeout).await?;
     if let Some(path) = arguments.json {
-        let json = serde_json::to_string_pretty(&report).context("the report has no JSON form")?;
-        std::fs::write(&path, json + "\n").with_context(|| format!("{} cannot be written", path.display()))?;
+        let json = serde_json::to_string_pretty(&report).context("cannot serialize the report as JSON")?;
+        std::fs::write(&path, json + "\n").with_context(|| format!("cannot write {}", path.display()))?;
     }
     println!("{report}");
     Ok(report.is_clean())

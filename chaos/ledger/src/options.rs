@@ -1,4 +1,4 @@
-//! What a ledger is told: where to write, as whom, how often.
+//! Ledger options: endpoints, credentials and write rate.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,28 +11,29 @@ use crate::LedgerError;
 /// The options of one run.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// `host:port` of each way in. The first is normally a Service; the others are tried in turn at each reconnect until
-    /// one accepts a write.
+    /// The endpoints as `host:port`. The first is normally a Service; the others are tried in turn at each reconnect
+    /// until one accepts a write.
     pub endpoints: Vec<String>,
     /// The MySQL user of the writers.
     pub user: String,
-    /// Its password.
+    /// The MySQL user's password.
     pub password: SecretString,
     /// The database of the ledger's table.
     pub database: String,
-    /// The ledger's table, made by [`crate::prepare`].
+    /// The ledger's table, created by [`crate::prepare`].
     pub table: String,
-    /// How many writers, each with one connection.
+    /// The number of writers, each with one connection.
     pub writers: usize,
-    /// The time from one write of a writer to its next.
+    /// The interval between a writer's writes.
     pub tick: Duration,
-    /// How long a writer's turn is while writes fail. What all of them sleep through is measured as an outage, so this is how finely an
-    /// outage's end is seen; and the programs that end it share the machine with the writers, so only one writer tries at a time. Only
-    /// the reconnect right after a success waits for nothing.
+    /// The length of each writer's retry slot while writes fail. Time in which all writers sleep counts as outage, so
+    /// this is the resolution at which the end of an outage is measured. Only one writer retries at a time, because the
+    /// writers share the machine with the controllers that end the outage. The first reconnect after a success is
+    /// immediate.
     pub slot: Duration,
-    /// How long a connection may take until it is ready to write.
+    /// The timeout for connecting and setting up a session.
     pub connect_timeout: Duration,
-    /// How long a write may take; past it the connection is dropped and the write is of unknown outcome.
+    /// The timeout for a write. On expiry the connection is dropped and the write's outcome is unknown.
     pub statement_timeout: Duration,
 }
 
@@ -53,7 +54,7 @@ pub struct TableName {
 }
 
 impl Options {
-    /// The usual run: 4 writers, a write each 10 ms, into `app.ledger`, one second for a connection and for a statement.
+    /// Returns the defaults: 4 writers, a write every 10 ms into `app.ledger`, and 1 s connect and statement timeouts.
     #[must_use]
     pub fn new(endpoints: Vec<String>, user: impl Into<String>, password: SecretString) -> Self {
         Self {
@@ -73,7 +74,7 @@ impl Options {
     /// The table's full name.
     ///
     /// # Errors
-    /// [`LedgerError::Option`] when the database's or the table's name is not plain.
+    /// [`LedgerError::Option`] if the database or table name is invalid.
     pub fn table_name(&self) -> Result<TableName, LedgerError> {
         TableName::new(&self.database, &self.table)
     }
@@ -81,7 +82,7 @@ impl Options {
     /// The endpoints, parsed.
     ///
     /// # Errors
-    /// [`LedgerError::Option`] when there is none or one is not `host:port`.
+    /// [`LedgerError::Option`] if the list is empty or an endpoint is not `host:port`.
     pub fn parsed_endpoints(&self) -> Result<Vec<Endpoint>, LedgerError> {
         if self.endpoints.is_empty() {
             return Err(LedgerError::Option {
@@ -93,13 +94,13 @@ impl Options {
         self.endpoints.iter().map(|endpoint| endpoint.parse()).collect()
     }
 
-    /// Refuses options that describe no run.
+    /// Validates the writer count and the durations.
     pub(crate) fn check(&self) -> Result<(), LedgerError> {
         if self.writers == 0 || self.writers > 1_000 {
             return Err(LedgerError::Option {
                 option: "writers",
                 value: self.writers.to_string(),
-                expected: "1 to 1000 are meant",
+                expected: "must be between 1 and 1000",
             });
         }
         let durations = [
@@ -113,16 +114,17 @@ impl Options {
                 return Err(LedgerError::Option {
                     option,
                     value: "0".to_owned(),
-                    expected: "it has to be longer",
+                    expected: "must be greater than zero",
                 });
             }
         }
-        // Overlap is told from hand-over by sessions that are tried on each tick: a tick as long as a move would blind it.
+        // Overlap is distinguished from a handover by writing on every session at each tick. A tick as long as a
+        // failover would hide the overlap.
         if self.tick > Duration::from_secs(1) {
             return Err(LedgerError::Option {
                 option: "tick",
                 value: format!("{:?}", self.tick),
-                expected: "a tick of at most 1 s is needed to tell an overlap from a hand-over",
+                expected: "must be at most 1 s to distinguish an overlap from a handover",
             });
         }
         Ok(())
@@ -136,7 +138,7 @@ impl FromStr for Endpoint {
         let refused = || LedgerError::Option {
             option: "endpoint",
             value: text.to_owned(),
-            expected: "host:port is meant",
+            expected: "expected host:port",
         };
         let (host, port) = text.rsplit_once(':').ok_or_else(refused)?;
         let host = host
@@ -168,7 +170,7 @@ impl TableName {
     /// A table's full name.
     ///
     /// # Errors
-    /// [`LedgerError::Option`] when a part is empty, longer than 64 characters or not plain.
+    /// [`LedgerError::Option`] if a part is empty, exceeds 64 characters or contains an unsupported character.
     pub fn new(database: &str, table: &str) -> Result<Self, LedgerError> {
         for (option, name) in [("database", database), ("table", table)] {
             let plain = name
@@ -178,7 +180,7 @@ impl TableName {
                 return Err(LedgerError::Option {
                     option,
                     value: name.to_owned(),
-                    expected: "1 to 64 letters, digits, _, - or $ are meant",
+                    expected: "must be 1 to 64 letters, digits, _, - or $",
                 });
             }
         }
@@ -205,27 +207,33 @@ impl TableName {
 mod tests {
     use super::*;
 
-    /// Endpoints of every usual form are read, and written back the same.
+    /// Each common endpoint form round-trips through parsing and display.
     #[test]
     fn endpoints_are_read() {
         for text in ["127.0.0.1:3306", "mysql-orders.default.svc:3306", "[::1]:3307"] {
             assert_eq!(text.parse::<Endpoint>().unwrap().to_string(), text);
         }
         for text in ["", "host", "host:", ":3306", "host:0", "host:70000"] {
-            assert!(text.parse::<Endpoint>().is_err(), "{text:?} was taken for an endpoint");
+            assert!(
+                text.parse::<Endpoint>().is_err(),
+                "{text:?} was accepted as an endpoint"
+            );
         }
     }
 
-    /// A table name that would need escaping is refused, so none can carry SQL.
+    /// Table names that would need escaping are rejected, which prevents SQL injection.
     #[test]
     fn table_names_are_plain() {
         assert_eq!(TableName::new("app", "ledger").unwrap().quoted(), "`app`.`ledger`");
         for name in ["", "a`b", "a.b", "a b", "ü"] {
-            assert!(TableName::new("app", name).is_err(), "{name:?} was taken for a table");
+            assert!(
+                TableName::new("app", name).is_err(),
+                "{name:?} was accepted as a table name"
+            );
         }
     }
 
-    /// Options that describe no run are refused before anything is started, and a password never shows.
+    /// Invalid options are rejected before anything starts, and `Debug` output omits the password.
     #[test]
     fn options_are_checked() {
         let good = Options::new(vec!["127.0.0.1:3306".to_owned()], "app", SecretString::from("hush"));

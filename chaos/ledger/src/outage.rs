@@ -1,8 +1,8 @@
-//! Outage: the time in which no client was told that a write is durable.
+//! Write outage: the time in which no client received an acknowledgement.
 //!
-//! An outage lasts from an acknowledgement to the next one, whichever writers got them: what the application as a whole
-//! sees. Writers that never got another acknowledgement before the run ended are in an outage that has not ended. Time
-//! in which no run was under way is no outage, and neither is the time before a run's first acknowledgement.
+//! An outage lasts from one acknowledgement to the next across all writers, which is how the application as a whole
+//! experiences it. If the run stops before the next acknowledgement, the outage has not ended. Time outside any run,
+//! and time before a run's first acknowledgement, does not count.
 
 use std::cmp::Ordering;
 
@@ -14,11 +14,11 @@ use crate::{MonotonicTime, ServerUuid};
 /// A time without an acknowledgement.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Outage {
-    /// The last acknowledgement before.
+    /// The last acknowledgement before the outage.
     pub from: MonotonicTime,
-    /// The first one after, or the end of the run.
+    /// The first acknowledgement after the outage, or the end of the run.
     pub to: MonotonicTime,
-    /// From one to the other, in milliseconds.
+    /// The duration in milliseconds.
     pub ms: f64,
     /// False when the run ended before anything was acknowledged again.
     pub ended: bool,
@@ -28,11 +28,11 @@ pub struct Outage {
     pub after: Option<ServerUuid>,
 }
 
-/// Every gap between acknowledgements, in the order of time. `acknowledged` is in the order of acks.
+/// Returns every gap between acknowledgements, chronologically. `acknowledged` must be sorted by acknowledgement time.
 #[must_use]
 pub(crate) fn gaps(activities: &[Activity], acknowledged: &[Acknowledged]) -> Vec<Outage> {
     let mut gaps = Vec::new();
-    for (started, ended) in working_time(activities) {
+    for (started, ended) in active_intervals(activities) {
         let first = acknowledged.partition_point(|write| write.acked < started);
         let after_last = acknowledged.partition_point(|write| write.acked <= ended);
         let within = acknowledged.get(first..after_last).unwrap_or_default();
@@ -65,13 +65,13 @@ pub(crate) fn longest<'a>(outages: impl Iterator<Item = &'a Outage>) -> Option<&
     outages.max_by(|one, other| one.ms.partial_cmp(&other.ms).unwrap_or(Ordering::Equal))
 }
 
-/// The longest outage that shares an instant with the window from `from` to `to`.
+/// Returns the longest outage that intersects the window from `from` to `to`.
 pub(crate) fn longest_between(gaps: &[Outage], from: MonotonicTime, to: MonotonicTime) -> Option<&Outage> {
     longest(gaps.iter().filter(|gap| gap.from <= to && gap.to >= from))
 }
 
-/// The times in which at least one run was under way, in order.
-fn working_time(activities: &[Activity]) -> Vec<(MonotonicTime, MonotonicTime)> {
+/// Returns the intervals in which at least one run was active, in order.
+fn active_intervals(activities: &[Activity]) -> Vec<(MonotonicTime, MonotonicTime)> {
     let mut times: Vec<_> = activities
         .iter()
         .map(|activity| (activity.started, activity.ended()))

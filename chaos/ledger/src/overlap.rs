@@ -1,15 +1,13 @@
-//! Overlap: two servers that took writes at once, proven from acknowledgements alone.
+//! Overlap: two servers accepting writes at once, proven from acknowledgements alone.
 //!
 //! # Definition
 //!
-//! A server takes an acknowledged write at some instant between *sent* and *acked*; which one, no client knows. So an
-//! acknowledgement that merely arrives late proves nothing: writes A and B are in proven order only when one was acked
-//! before the other was sent.
+//! A server commits an acknowledged write at an unknown instant between *sent* and *acked*. A late acknowledgement
+//! therefore proves nothing: the order of writes A and B is proven only if one was acked before the other was sent.
 //!
-//! Proven order alone does not tell two primaries from a planned move to the other site and back: both show A, B, A. The
-//! *session* does. A writer drops its connection on the first write that is not acknowledged and tries one write per
-//! tick, so a server that stopped taking writes, even for one tick, has lost every writer's session: a later write to
-//! it comes over a new one. Hence:
+//! Order alone cannot distinguish two primaries from a failover and failback, because both show A, B, A. The *session*
+//! can. A writer attempts one write per tick and drops its connection at the first unacknowledged write. A server that
+//! stops accepting writes, even for one tick, thus loses every writer's session, and later writes use a new one. Hence:
 //!
 //! 1. A session **serves** from its first ack until it sends its last acknowledged write. Throughout, its server took
 //!    writes.
@@ -18,10 +16,10 @@
 //! 3. Unless the whole life of one lies within *one write in flight* of the other: while a write is in flight its server
 //!    may have handed over and taken back, so this proves nothing.
 //!
-//! Two sessions that serve at the same instant A, B have each committed before it and after it; whatever the four
-//! instants are, one session is seen on both sides of a commit of the other server. A clean hand-over, and any number of
-//! them to and fro, never shows that. The reported time is a lower bound: an overlap that no client saw, or that lasted
-//! less than about two ticks, is not in it. The damage it does is still counted, as GONE or STOLEN.
+//! If two sessions serve at the same instant, each has committed both before and after that instant. In any order of
+//! those four commits, one session commits on both sides of a commit on the other server. Clean handovers never produce
+//! that pattern, however many there are. The reported time is a lower bound: it omits overlaps that no client saw or
+//! that lasted less than about two ticks. Writes lost to those are still counted, as GONE or STOLEN.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,20 +28,20 @@ use serde::{Deserialize, Serialize};
 use crate::history::Acknowledged;
 use crate::{MonotonicTime, ServerUuid, SessionNumber};
 
-/// A time in which two servers, or more, took writes.
+/// An interval in which two or more servers accepted writes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Overlap {
     /// The servers.
     pub servers: BTreeSet<ServerUuid>,
-    /// When all of this was first proven to be under way.
+    /// The first instant at which the overlap is proven.
     pub start: MonotonicTime,
-    /// When it was last proven.
+    /// The last instant at which the overlap is proven.
     pub end: MonotonicTime,
     /// From start to end, in milliseconds.
     pub ms: f64,
 }
 
-/// What one session wrote, in the order it wrote it.
+/// One session's writes, in order.
 struct Session<'a> {
     server: &'a ServerUuid,
     writes: Vec<(MonotonicTime, MonotonicTime)>,
@@ -104,7 +102,7 @@ impl<'a> Session<'a> {
     }
 }
 
-/// All overlaps in a history, in the order of time, those that touch made one.
+/// Returns all overlaps in a history chronologically, merging those that touch.
 #[must_use]
 pub fn find(acknowledged: &[Acknowledged]) -> Vec<Overlap> {
     let sessions = sessions(acknowledged);
@@ -128,7 +126,7 @@ pub fn find(acknowledged: &[Acknowledged]) -> Vec<Overlap> {
     merge(found)
 }
 
-/// The sessions in the order of their first sends, each one's writes in the order of theirs.
+/// Returns the sessions ordered by first send, each with its writes in send order.
 fn sessions(acknowledged: &[Acknowledged]) -> Vec<Session<'_>> {
     let mut by_number: BTreeMap<SessionNumber, Session<'_>> = BTreeMap::new();
     for write in acknowledged {

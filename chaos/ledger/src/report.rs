@@ -1,4 +1,4 @@
-//! The report: what the demo and the chaos suite read, as JSON and as a table.
+//! The report that the demo and the chaos suite read, as JSON or as a table.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,44 +12,45 @@ use crate::overlap::Overlap;
 use crate::table::{DEFAULT_TIMEOUT, read_within};
 use crate::{LedgerError, MonotonicTime, ServerUuid, Survivor, WriteKey, WriterNumber, judge, load};
 
-/// What became of what the clients were told. Times are in UTC; durations are milliseconds.
+/// The outcome of all recorded writes. Times are in UTC; durations are in milliseconds.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// The verdict: nothing gone, nothing stolen, no overlap, the survivors agree, and there was something to judge.
+    /// The verdict: no write is gone or stolen, there is no overlap, the survivors agree, and there were writes to
+    /// check.
     pub clean: bool,
     /// Why the verdict is not clean; empty when it is.
     pub reasons: Vec<String>,
     /// Writes a server acknowledged.
     pub acknowledged: u64,
-    /// Acknowledged writes that stand in the surviving history under their id.
+    /// Acknowledged writes that exist under their id in the surviving history.
     pub intact: u64,
     /// Acknowledged writes whose id is absent from the surviving history.
     pub gone: u64,
     /// Acknowledged writes whose id holds another key in the surviving history.
     pub stolen: u64,
-    /// Writes of unknown outcome, by what the surviving history says. No damage either way.
+    /// Writes of unknown outcome, by presence in the surviving history. Neither case is data loss.
     pub unknown: Presence,
-    /// Writes a server refused, by what the surviving history says. A refused write that is present is a fault of the
-    /// server's answer, not of the failover: it is shown and does not touch the verdict.
+    /// Refused writes, by presence in the surviving history. A refused write that is present indicates a wrong server
+    /// response, not a faulty failover, so it is reported but does not affect the verdict.
     pub refused: Presence,
-    /// Rows of these runs in the surviving history that the store knows nothing of: the ledger was killed in the instant
-    /// between acknowledgement and record.
+    /// Rows of these runs that are in the surviving history but not in the store, because the ledger was killed between
+    /// the acknowledgement and recording it.
     pub unrecorded: u64,
-    /// How long two servers took writes at once, in sum; see [`crate::overlap`]. A lower bound.
+    /// A lower bound on the total time in which two servers accepted writes at once; see [`crate::overlap`].
     pub overlap_ms: f64,
-    /// When they did.
+    /// The intervals of overlap.
     pub overlaps: Vec<Overlap>,
     /// The longest time between two successive acknowledgements; see [`crate::outage`].
     pub write_outage_ms: f64,
-    /// Each time without an acknowledgement that is longer than two ticks, the 1000 longest, in the order of time.
+    /// The 1000 longest gaps between acknowledgements that exceed two ticks, in chronological order.
     pub outages: Vec<Outage>,
-    /// What each server acknowledged, in the order of their first acknowledgements.
+    /// Results per server, ordered by first acknowledgement.
     pub per_server: Vec<ServerReport>,
-    /// What each writer was told. Writers of several runs in one store are counted under their number.
+    /// Results per writer. Writers from several runs in one store are grouped by writer number.
     pub per_writer: Vec<WriterReport>,
-    /// Maximal stretches of acknowledgements by the same server, the first 100.
+    /// The first 100 periods of consecutive acknowledgements by one server.
     pub periods: Vec<Period>,
-    /// How many such stretches there are.
+    /// The total number of periods.
     pub period_count: u64,
     /// Errors by code.
     pub errors: Vec<ErrorCount>,
@@ -57,7 +58,7 @@ pub struct Report {
     pub gone_samples: Vec<DamagedWrite>,
     /// The first 20 writes whose id was given to another write.
     pub stolen_samples: Vec<DamagedWrite>,
-    /// The survivors; the first is the one the history was judged by.
+    /// The survivors. The first is the reference for the surviving history.
     pub survivors: Vec<SurvivorReport>,
     /// Every gap between acknowledgements, for [`Report::outage_between`].
     #[serde(skip)]
@@ -67,97 +68,97 @@ pub struct Report {
     pub(crate) names: BTreeMap<ServerUuid, String>,
 }
 
-/// Writes without a promise, by what became of them.
+/// Counts of unacknowledged writes, by presence in the surviving history.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Presence {
-    /// They stand in the surviving history.
+    /// Writes that are in the surviving history.
     pub present: u64,
-    /// They do not.
+    /// Writes that are not in the surviving history.
     pub absent: u64,
 }
 
-/// What one server acknowledged.
+/// The writes that one server acknowledged.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ServerReport {
     /// `@@server_uuid`.
     pub server: ServerUuid,
     /// `@@hostname:@@port`.
     pub name: String,
-    /// How many writes.
+    /// The number of acknowledged writes.
     pub writes: u64,
     /// When the first acknowledgement arrived.
     pub first_ack: MonotonicTime,
-    /// When the last one did.
+    /// When the last acknowledgement arrived.
     pub last_ack: MonotonicTime,
-    /// The smallest id it gave out.
+    /// The smallest id that the server assigned.
     pub min_id: u64,
-    /// The largest.
+    /// The largest id that the server assigned.
     pub max_id: u64,
-    /// How many of its writes are intact.
+    /// The number of intact writes.
     pub intact: u64,
-    /// How many are gone.
+    /// The number of writes whose id no longer exists.
     pub gone: u64,
-    /// How many lost their id to another write.
+    /// The number of writes whose id now belongs to another write.
     pub stolen: u64,
 }
 
-/// What one writer was told.
+/// The writes that were acknowledged to one writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriterReport {
     /// The writer.
     pub writer: WriterNumber,
-    /// Its acknowledged writes.
+    /// The number of acknowledged writes.
     pub acknowledged: u64,
-    /// How many of them are intact.
+    /// The number of intact writes.
     pub intact: u64,
-    /// How many are gone.
+    /// The number of writes whose id no longer exists.
     pub gone: u64,
-    /// How many lost their id to another write.
+    /// The number of writes whose id now belongs to another write.
     pub stolen: u64,
 }
 
-/// A stretch of acknowledgements by the same server.
+/// A period of consecutive acknowledgements by one server.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Period {
     /// The server.
     pub server: ServerUuid,
-    /// How many writes.
+    /// The number of acknowledged writes.
     pub writes: u64,
-    /// When the first acknowledgement of the stretch arrived.
+    /// When the period's first acknowledgement arrived.
     pub first_ack: MonotonicTime,
-    /// When the last one did.
+    /// When the period's last acknowledgement arrived.
     pub last_ack: MonotonicTime,
-    /// The smallest id of the stretch.
+    /// The smallest id in the period.
     pub min_id: u64,
-    /// The largest.
+    /// The largest id in the period.
     pub max_id: u64,
-    /// The time since the stretch before, in milliseconds.
+    /// The time since the previous period, in milliseconds.
     pub gap_before_ms: Option<f64>,
 }
 
-/// How often an error was met.
+/// The occurrences of one error code.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorCount {
-    /// The server's error number, or a word: `connection-lost`, `statement-timeout`, `connect-timeout`, …
+    /// The MySQL error number, or a name such as `connection-lost`, `statement-timeout` or `connect-timeout`.
     pub code: String,
-    /// On connecting, or on a write.
+    /// Whether the error occurred while connecting or while writing.
     pub phase: Cow<'static, str>,
-    /// How often.
+    /// The number of occurrences.
     pub count: u64,
-    /// The text of the first.
+    /// The message of the first occurrence.
     pub sample: String,
 }
 
 /// An acknowledged write that did not survive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DamagedWrite {
-    /// Who was promised it.
+    /// The writer that received the acknowledgement.
     pub writer: WriterNumber,
     /// The write's key.
     pub key: WriteKey,
-    /// The id it was promised.
+    /// The acknowledged id.
     pub id: u64,
-    /// Who promised.
+    /// The server that acknowledged the write.
     pub server: ServerUuid,
     /// When it was sent.
     pub sent: MonotonicTime,
@@ -170,13 +171,13 @@ pub struct DamagedWrite {
 /// A survivor compared with the first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SurvivorReport {
-    /// Its name.
+    /// The survivor's name.
     pub name: String,
-    /// How many rows it holds.
+    /// The number of rows.
     pub rows: u64,
-    /// Ids of the first survivor it lacks.
+    /// Ids that the first survivor has and this one lacks.
     pub missing: u64,
-    /// Ids it has and the first survivor lacks.
+    /// Ids that this survivor has and the first one lacks.
     pub extra: u64,
     /// Ids that hold another key than on the first survivor.
     pub different: u64,
@@ -189,8 +190,9 @@ impl Report {
         self.clean
     }
 
-    /// The longest outage that shares an instant with the window, from the last acknowledgement before it to the first
-    /// one after (`X-PERF-01`): attributes an outage to a switchover. None when nothing was under way in the window.
+    /// Returns the longest outage that intersects the window, measured between the acknowledgements on either side
+    /// (`X-PERF-01`). Use this to attribute an outage to a switchover. Returns `None` if no run was active in the
+    /// window.
     #[must_use]
     pub fn outage_between(&self, from: MonotonicTime, to: MonotonicTime) -> Option<&Outage> {
         longest_between(&self.gaps, from, to)
@@ -205,8 +207,8 @@ impl SurvivorReport {
     }
 }
 
-/// Reads the stores and every survivor, and judges. The first survivor is the one the history is judged by: the final
-/// primary. Call it when the writers have stopped. All stores are of writers of the same table.
+/// Reads the stores and every survivor, and builds the report. The first survivor must be the final primary, which is
+/// the reference. Call this after the writers have stopped. All stores must record writes to the same table.
 ///
 /// # Errors
 /// [`LedgerError`] when a store or a survivor cannot be read, or there is nothing to judge.

@@ -21,7 +21,7 @@ use crate::{LedgerError, MonotonicTime, Options, WriterNumber};
 #[derive(Debug)]
 pub struct Ledger;
 
-/// A run under way. Dropping it stops the writers too, but only [`Running::stop`] waits for the last record.
+/// An active run. Dropping it also stops the writers, but only [`Running::stop`] waits for the last record.
 #[derive(Debug)]
 pub struct Running {
     shared: Arc<Shared>,
@@ -32,7 +32,7 @@ pub struct Running {
     recorder: Recorder,
 }
 
-/// How many writes ended how, so far.
+/// The number of writes so far, by outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Counts {
     /// Acknowledged by a server.
@@ -44,11 +44,11 @@ pub struct Counts {
 }
 
 impl Ledger {
-    /// Starts the writers; the records go to the SQLite file `store`, which is made where it does not exist and continued
-    /// where it does. The table has to exist ([`crate::prepare`]); until it does the writers meet error 1146.
+    /// Starts the writers. Records are appended to the SQLite file `store`, which is created if necessary. The table
+    /// must exist ([`crate::prepare`]); until it does, writes fail with error 1146.
     ///
     /// # Errors
-    /// [`LedgerError`] when an option has no meaning, the store cannot be opened, or there is no tokio runtime.
+    /// [`LedgerError`] if an option is invalid, the store cannot be opened, or there is no tokio runtime.
     pub fn start(options: &Options, store: impl AsRef<Path>) -> Result<Running, LedgerError> {
         options.check()?;
         let runtime = tokio::runtime::Handle::try_current().map_err(|source| LedgerError::NoRuntime { source })?;
@@ -81,7 +81,7 @@ impl Ledger {
             };
             running.writers.push(runtime.spawn(writer.run()));
         }
-        tracing::info!(run = shared.run_id, writers, tick = ?options.tick, endpoints = ?options.endpoints, "the ledger writes");
+        tracing::info!(run = shared.run_id, writers, tick = ?options.tick, endpoints = ?options.endpoints, "the ledger has started");
         Ok(running)
     }
 }
@@ -93,7 +93,7 @@ impl Running {
         self.counts().acknowledged
     }
 
-    /// How many writes ended how, so far.
+    /// Returns the number of writes so far, by outcome.
     #[must_use]
     pub fn counts(&self) -> Counts {
         Counts {
@@ -103,8 +103,8 @@ impl Running {
         }
     }
 
-    /// The present moment on the ledger's timeline: note it before and after a switchover, and ask
-    /// [`crate::Report::outage_between`] for the outage in between.
+    /// Returns the current time on the ledger's timeline. Take it before and after a switchover, and pass both to
+    /// [`crate::Report::outage_between`].
     #[must_use]
     pub fn now(&self) -> MonotonicTime {
         self.shared.timeline.now()
@@ -122,10 +122,10 @@ impl Running {
         restart.is_some()
     }
 
-    /// Stops the writers, each after the write it has under way, and waits until every record is in the store.
+    /// Stops each writer after its current write, and waits until every record is in the store.
     ///
     /// # Errors
-    /// [`LedgerError`] when the store failed at any time during the run: what it holds is then incomplete.
+    /// [`LedgerError`] if the store failed at any time during the run, in which case its contents are incomplete.
     pub async fn stop(self) -> Result<Counts, LedgerError> {
         let Self {
             shared,
@@ -140,7 +140,7 @@ impl Running {
         for writer in writers {
             panicked |= writer.await.is_err();
         }
-        // A store that failed has ended its thread; join tells why.
+        // If the store failed, its thread has exited, and `join` returns the cause.
         let told = records.send(Record::Stopped {
             at: shared.timeline.stamp(),
         });
@@ -190,7 +190,7 @@ fn share(options: &Options) -> Result<Shared, LedgerError> {
     })
 }
 
-/// A run's id: unique, and in the order of the runs' starts.
+/// Returns a unique run ID that sorts by start time.
 fn run_id(started: MonotonicTime) -> String {
     let seconds = u64::try_from(started.as_nanoseconds() / 1_000_000_000).unwrap_or_default();
     let nanoseconds = u32::try_from(started.as_nanoseconds() % 1_000_000_000).unwrap_or_default();

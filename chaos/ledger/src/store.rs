@@ -1,10 +1,10 @@
-//! The store outside the group: a SQLite file fed by one thread, so that recording never slows a writer.
+//! The store: a SQLite file outside the group, written by a dedicated thread so that recording never slows a writer.
 //!
-//! The thread commits whatever has arrived since its last commit, at once: a record waits for the commit before it and
-//! for nothing else, which keeps the delay far below 50 ms. A commit in WAL mode is a write to the page cache, so a
-//! committed record outlives a kill of the ledger; it is not flushed to the disk before the run ends, for a flush would
-//! compete with those of the servers that are measured. A write that was acknowledged in the last instant before a kill
-//! and not yet committed here is found in the surviving history by its key and reported as *unrecorded*.
+//! The thread commits everything that has arrived since its last commit in one batch. A record waits only for the
+//! previous commit, which keeps the delay well below 50 ms. A commit in WAL mode writes to the page cache, so a
+//! committed record survives a kill of the ledger. The file is not flushed until the run ends, because flushing would
+//! compete with the servers being measured. A write that was acknowledged just before a kill and not yet recorded is
+//! found by its key in the surviving history and reported as *unrecorded*.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -19,7 +19,7 @@ use crate::{LedgerError, SessionNumber, UnconfirmedKind, WriterNumber};
 /// The format of the file; a store of another format is refused.
 pub(crate) const FORMAT: i64 = 1;
 
-/// The most records in one commit, so that a burst does not hold the file for long.
+/// The maximum number of records per commit, so that a burst does not lock the file for long.
 const LARGEST_BATCH: usize = 2_048;
 
 const SCHEMA: &str = "
@@ -44,7 +44,7 @@ CREATE TABLE IF NOT EXISTS connect_failure (
 ) STRICT;
 ";
 
-/// What a run is, as its first record says.
+/// A run's metadata, stored as its first record.
 #[derive(Debug)]
 pub(crate) struct RunHeader {
     pub(crate) run_id: String,
@@ -56,14 +56,14 @@ pub(crate) struct RunHeader {
     pub(crate) endpoints: Vec<String>,
 }
 
-/// One thing to remember.
+/// One record in the store.
 #[derive(Debug)]
 pub(crate) enum Record {
     /// A connection is ready to write.
     Session(SessionRecord),
-    /// A write has ended, one way or another.
+    /// A write has finished, with any outcome.
     Attempt(AttemptRecord),
-    /// A connection did not come about.
+    /// A connection attempt failed.
     ConnectFailure {
         writer: WriterNumber,
         endpoint: String,
@@ -75,7 +75,7 @@ pub(crate) enum Record {
     Stopped { at: Stamp },
 }
 
-/// A connection and who is at its other end.
+/// A connection and the identity of its server.
 #[derive(Debug)]
 pub(crate) struct SessionRecord {
     pub(crate) session: SessionNumber,
@@ -87,7 +87,7 @@ pub(crate) struct SessionRecord {
     pub(crate) opened: Stamp,
 }
 
-/// A write and what the client was told.
+/// A write and its outcome.
 #[derive(Debug)]
 pub(crate) struct AttemptRecord {
     pub(crate) session: SessionNumber,
@@ -98,12 +98,12 @@ pub(crate) struct AttemptRecord {
     pub(crate) outcome: Outcome,
 }
 
-/// What the client was told.
+/// The outcome that the client saw.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// The row stands under this id.
+    /// The row was committed under this id.
     Acknowledged { id: u64 },
-    /// No promise was made.
+    /// The write was not acknowledged.
     Unconfirmed {
         kind: UnconfirmedKind,
         code: String,
@@ -118,7 +118,7 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    /// Opens or makes the store, notes the run and starts the thread, which ends when the last sender is gone.
+    /// Opens or creates the store, records the run and starts the thread, which exits when the last sender is dropped.
     pub(crate) fn start(path: &Path, header: RunHeader) -> Result<(Self, Sender<Record>), LedgerError> {
         let store = Store { path: path.to_owned() };
         let connection = store.create(&header)?;
@@ -128,7 +128,7 @@ impl Recorder {
             .spawn(move || {
                 let finished = record_all(connection, &receiver, &header.run_id).map_err(|source| store.failed(source));
                 if let Err(error) = &finished {
-                    tracing::error!(%error, "the store takes no more records, the writers stop");
+                    tracing::error!(%error, "the store no longer accepts records; stopping the writers");
                 }
                 finished
             })
@@ -187,7 +187,7 @@ impl Store {
     fn ready(&self, connection: &Connection) -> Result<i64, LedgerError> {
         let read = || -> Result<i64, rusqlite::Error> {
             connection.busy_timeout(Duration::from_secs(10))?;
-            // The answer to journal_mode is a row, so it is asked for and left unread.
+            // `PRAGMA journal_mode` returns a row, so it must be run as a query.
             connection.query_row("PRAGMA journal_mode = WAL", [], |_| Ok(()))?;
             connection.pragma_update(None, "synchronous", "OFF")?;
             connection.pragma_query_value(None, "user_version", |row| row.get(0))
@@ -236,8 +236,8 @@ fn record_all(mut connection: Connection, records: &Receiver<Record>, run_id: &s
         }
         transaction.commit()?;
     }
-    // A finished run is flushed. It also becomes one file, unless a reader has the store open: then the WAL stays, which
-    // is as good.
+    // Flush a finished run and merge the WAL into the main file. If a reader has the store open the WAL remains, which
+    // is harmless.
     connection.pragma_update(None, "synchronous", "FULL")?;
     connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))
 }
@@ -357,7 +357,7 @@ mod tests {
         }
     }
 
-    /// A stamp whose wall clock says nonsense, as after a clock step: nothing may be reckoned with it.
+    /// Builds a stamp with a wrong wall-clock time, as after a clock step. No calculation may use that time.
     fn stamp(monotonic: i64) -> Stamp {
         Stamp { monotonic, wall: 0 }
     }
@@ -393,8 +393,8 @@ mod tests {
         }
     }
 
-    /// What was recorded is what is read back, by the run's own monotonic clock; a second run continues the same file
-    /// with sessions of its own (spec: SB-01).
+    /// Records are read back unchanged, timed by the run's monotonic clock. A second run appends to the same file with
+    /// separate sessions (spec: SB-01).
     #[test]
     fn a_store_gives_back_what_was_recorded() {
         let folder = tempfile::tempdir().unwrap();
@@ -458,8 +458,8 @@ mod tests {
         assert_eq!(history.servers.values().next().map(String::as_str), Some("host:3306"));
     }
 
-    /// A record is in the file while the run goes on, without any stop or flush: a kill of the ledger loses nothing that
-    /// was recorded (spec: SB-01).
+    /// Records reach the file during the run without a stop or flush, so killing the ledger loses nothing that was
+    /// recorded (spec: SB-01).
     #[test]
     fn a_record_is_committed_without_being_asked_for() {
         let folder = tempfile::tempdir().unwrap();
@@ -479,7 +479,7 @@ mod tests {
         recorder.join().unwrap();
     }
 
-    /// A store of the first release is read whole, and goes on with another run. spec: X-VER-01
+    /// A store from the first release is read completely and accepts another run. spec: X-VER-01
     #[test]
     fn a_store_of_the_first_release_is_read() {
         let folder = tempfile::tempdir().unwrap();

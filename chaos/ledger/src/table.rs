@@ -1,4 +1,4 @@
-//! The table inside the group: made once on the writable primary, read at the end from each survivor.
+//! The ledger's MySQL table, which is created on the primary and read from each survivor at the end.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// A server whose history survived, and how to read it.
 #[derive(Debug, Clone)]
 pub struct Survivor {
-    /// The name it has in the report.
+    /// The survivor's name in the report.
     pub name: String,
     /// `host:port`.
     pub endpoint: String,
@@ -42,7 +42,7 @@ pub struct SurvivingTable {
     pub rows: Vec<SurvivingRow>,
 }
 
-/// Makes the database and the ledger's table where they do not exist. Call it on the writable primary, before the run.
+/// Creates the database and the ledger's table if they do not exist. Call this on the writable primary before the run.
 ///
 /// # Errors
 /// [`mysql_async::Error`] when the server refuses; 1290 when it is not the writable primary.
@@ -80,11 +80,12 @@ pub async fn prepare_within(endpoint: &str, options: &Options, timeout: Duration
     within(endpoint, "closing the connection", timeout, conn.disconnect()).await
 }
 
-/// Opens one connection over TCP, as the writers do: never through a socket file, which no partition cuts.
+/// Opens a connection over TCP, as the writers do. A Unix socket is never used, because a partition would not affect
+/// it.
 ///
 /// # Errors
-/// [`LedgerError::Option`] for an endpoint that is none, [`LedgerError::Server`] or [`LedgerError::Deadline`] when the
-/// server does not answer within 30 s.
+/// [`LedgerError::Option`] for an invalid endpoint; [`LedgerError::Server`] or [`LedgerError::Deadline`] if the server
+/// does not respond within 30 s.
 pub async fn connect(endpoint: &str, user: &str, password: &SecretString) -> Result<Conn, LedgerError> {
     connect_within(endpoint, user, password, DEFAULT_TIMEOUT).await
 }
@@ -99,8 +100,8 @@ async fn connect_within(
     within(endpoint, "connecting", timeout, Conn::new(options)).await
 }
 
-/// Reads the ledger's table from every survivor. The first is the one the history is judged by; each other one is first
-/// given 30 s to execute every transaction the first had.
+/// Reads the ledger's table from every survivor. The first is the reference; each of the others gets 30 s to execute
+/// all of the first one's transactions.
 ///
 /// # Errors
 /// [`LedgerError`] naming the survivor that could not be read. A survivor that does not catch up in time is read as it
@@ -150,7 +151,7 @@ pub(crate) fn connection_options(endpoint: &Endpoint, user: &str, password: &Sec
         .user(Some(user))
         .pass(Some(password.expose_secret()))
         .prefer_socket(false)
-        // Given here, they need not be asked for: a reconnect is one round trip shorter.
+        // Setting these avoids querying them, which saves a round trip on each reconnect.
         .max_allowed_packet(Some(16 * 1024 * 1024))
         .wait_timeout(Some(28_800))
         .into()
@@ -167,7 +168,7 @@ async fn wait_for(conn: &mut Conn, name: &str, set: &str, timeout: Duration) -> 
         tracing::warn!(
             survivor = name,
             seconds = limit,
-            "has not executed every transaction of the first survivor"
+            "the survivor has not caught up with the first survivor"
         );
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! One writer: one connection, held as an application holds it, one write per tick, one record per write.
+//! A writer keeps one connection open as an application would, writes once per tick, and records every write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +15,7 @@ use crate::clock::{Stamp, Timeline};
 use crate::store::{AttemptRecord, Outcome, Record, SessionRecord};
 use crate::{SessionNumber, UnconfirmedKind, WriterNumber, classify};
 
-/// What all writers of a run have in common.
+/// The state that all writers of a run share.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) run_id: String,
@@ -33,7 +33,7 @@ pub(crate) struct Shared {
     pub(crate) unknown: AtomicU64,
 }
 
-/// One way in.
+/// An endpoint to connect to.
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) name: String,
@@ -52,7 +52,7 @@ pub(crate) struct Writer {
     pub(crate) phase: Duration,
     /// The number of the next write's key.
     pub(crate) sequence: u64,
-    /// How often the next endpoint was gone over to.
+    /// How many times the writer has moved on to the next endpoint.
     pub(crate) turn: usize,
     /// Whether an attempt has failed since the last acknowledged write.
     pub(crate) failing: bool,
@@ -66,14 +66,14 @@ struct Session {
     server_uuid: String,
 }
 
-/// Why a connection is no longer held.
+/// Why a connection was closed.
 enum End {
     Stopped,
     Restarted,
     Failed,
 }
 
-/// The store's thread has ended, so there is no use in going on.
+/// The store's thread has exited, so the writer must stop.
 struct StoreGone;
 
 impl Writer {
@@ -82,7 +82,7 @@ impl Writer {
         if self.sleep(self.phase).await && self.write_until_stopped().await.is_err() {
             tracing::error!(
                 writer = self.number.0,
-                "a writer has stopped, since the store takes no more records"
+                "a writer has stopped because the store no longer accepts records"
             );
         }
     }
@@ -108,7 +108,7 @@ impl Writer {
         }
     }
 
-    /// Connects, asks the server who it is and prepares the statement. None when that failed or the run is stopped.
+    /// Connects, identifies the server and prepares the statement. Returns `None` if that fails or the run is stopped.
     async fn open(&self) -> Result<Option<Session>, StoreGone> {
         let Some(target) = self
             .shared
@@ -170,7 +170,8 @@ impl Writer {
 
     /// Writes once per tick over one connection, for as long as the server acknowledges.
     async fn hold(&mut self, mut session: Session) -> Result<End, StoreGone> {
-        // The first tick is at once: after a reconnect the outage ends with the first write the new primary takes.
+        // The first tick fires immediately, so that the outage ends with the first write that the new primary can
+        // accept.
         let mut ticks = interval(self.shared.tick);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         loop {
@@ -191,7 +192,7 @@ impl Writer {
         }
     }
 
-    /// One write with a key of its own; false when the connection is not to be used again.
+    /// Performs one write with a new key. Returns false if the connection must not be reused.
     async fn write(&mut self, session: &mut Session) -> Result<bool, StoreGone> {
         let key = format!("{}-{}-{}", self.shared.run_id, self.number.0, self.sequence);
         self.sequence = self.sequence.wrapping_add(1);
@@ -291,13 +292,13 @@ impl Writer {
     }
 }
 
-/// A connection, the prepared INSERT, and `@@server_uuid`, `@@hostname` and `@@port` of the server at its other end.
+/// Returns a connection, the prepared `INSERT`, and the server's `@@server_uuid`, `@@hostname` and `@@port`.
 async fn greet(target: &Target, insert: &str) -> Result<(Conn, Statement, (String, String, u16)), mysql_async::Error> {
     let mut conn = Conn::new(target.options.clone()).await?;
     let identity = conn
         .query_first("SELECT @@server_uuid, @@hostname, @@port")
         .await?
-        .ok_or_else(|| mysql_async::Error::Other("the server does not say who it is".into()))?;
+        .ok_or_else(|| mysql_async::Error::Other("the server did not return its identity".into()))?;
     let insert = conn.prep(insert).await?;
     Ok((conn, insert, identity))
 }
@@ -310,7 +311,7 @@ fn unknown(code: &str, message: String) -> Outcome {
     }
 }
 
-/// How long it is until the next slot of the writer begins, when `elapsed` has passed since the start of the run. Never nothing.
+/// Returns the time until the writer's next slot, given the time `elapsed` since the start of the run. Never zero.
 fn until_slot(slot: Duration, elapsed: Duration, writer: u32, writers: u32) -> Duration {
     let round = slot.saturating_mul(writers.max(1)).as_nanos();
     let begins = slot.saturating_mul(writer).as_nanos();
@@ -323,7 +324,7 @@ fn until_slot(slot: Duration, elapsed: Duration, writer: u32, writers: u32) -> D
 mod tests {
     use super::*;
 
-    /// In an outage one writer tries every 10 ms, each in its slot, whenever they began to wait.
+    /// During an outage one writer retries every 10 ms, each in its own slot, regardless of when it started waiting.
     #[test]
     fn writers_take_turns() {
         let slot = Duration::from_millis(10);

@@ -23,7 +23,7 @@ fn in_folder(folder: &Path, name: &str) -> String {
     folder.join(name).to_str().unwrap().to_owned()
 }
 
-/// Wrong usage of any kind exits 64, and help does not.
+/// Every usage error exits with 64, and help does not.
 #[test]
 fn wrong_usage_exits_64() {
     let folder = tempfile::tempdir().unwrap();
@@ -59,8 +59,8 @@ fn wrong_usage_exits_64() {
     assert_eq!(status(&["--help"]), 0);
 }
 
-/// A run in which no server answers is not clean, is recorded all the same, and shows no password; a report that cannot
-/// be made is neither clean nor unclean.
+/// A run in which no server responds is not clean, is still recorded, and prints no password. A report that cannot be
+/// produced is neither clean nor unclean.
 #[test]
 fn a_run_without_a_server_is_not_clean() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,11 +1,11 @@
-//! What the report says about histories whose truth is known.
+//! Tests the report against histories with known outcomes.
 
 mod support;
 
 use bloodraven_ledger::{Report, ServerUuid, SurvivingRow, SurvivingTable, UnconfirmedKind, judge};
 use support::{Story, at};
 
-/// A planned move: iad serves until 100 ms, pdx from 120 ms.
+/// A planned failover: iad serves until 100 ms, pdx from 120 ms.
 fn clean_move() -> Story {
     let mut story = Story::lasting(200);
     story.serve("iad", 0, (0, 100));
@@ -15,8 +15,8 @@ fn clean_move() -> Story {
     story
 }
 
-/// A clean hand-over is clean: every promise intact, no overlap, and the outage is from the last acknowledgement of the
-/// old primary to the first of the new one (spec: SB-03, X-PERF-01).
+/// In a clean handover every write is intact, there is no overlap, and the outage lasts from the old primary's last
+/// acknowledgement to the new primary's first (spec: SB-03, X-PERF-01).
 #[test]
 fn a_clean_hand_over_is_clean() {
     let report = clean_move().judge();
@@ -49,8 +49,8 @@ fn a_clean_hand_over_is_clean() {
     );
 }
 
-/// A server that serves, hands over, and is handed back to is two hand-overs and no overlap; each outage is found in its
-/// own window (spec: SB-03, X-PERF-01).
+/// A failover and failback are two handovers and no overlap. Each outage is found in its own window
+/// (spec: SB-03, X-PERF-01).
 #[test]
 fn there_and_back_is_no_overlap() {
     let mut story = Story::lasting(400);
@@ -73,9 +73,9 @@ fn there_and_back_is_no_overlap() {
     assert_eq!(report.write_outage_ms, 45.0);
 }
 
-/// The published experiment in small: the old primary goes on over a session it holds while a restarted client writes to
-/// the new one. The overlap lasts from the new primary's first acknowledgement to the old one's last write
-/// (spec: SB-03).
+/// A small version of the published experiment: the old primary keeps serving an existing session while a restarted
+/// client writes to the new one. The overlap lasts from the new primary's first acknowledgement to the old one's last
+/// write (spec: SB-03).
 #[test]
 fn a_held_session_beside_the_new_primary_is_an_overlap() {
     let mut story = Story::lasting(300);
@@ -115,7 +115,7 @@ fn a_late_acknowledgement_is_no_overlap() {
     assert!(report.is_clean(), "{report}");
 }
 
-/// A write that is in flight through a whole move there and back leaves its session alive, and is no overlap
+/// A write that stays in flight during a failover and failback keeps its session open, and is not an overlap
 /// (spec: SB-03).
 #[test]
 fn a_write_in_flight_through_there_and_back_is_no_overlap() {
@@ -128,7 +128,7 @@ fn a_write_in_flight_through_there_and_back_is_no_overlap() {
     assert!(report.is_clean(), "{report}");
 }
 
-/// Writes that each take longer than a tick do not blind the judge to an overlap (spec: SB-03).
+/// An overlap is detected even if each write takes longer than a tick (spec: SB-03).
 #[test]
 fn slow_writes_still_show_an_overlap() {
     let mut story = Story::lasting(4_000);
@@ -178,7 +178,7 @@ fn a_reassigned_id_is_stolen() {
     assert!(report.stolen_samples[0].holder.is_some());
 }
 
-/// A promise is about the id: a key that survives under another id is no kept promise (spec: SB-03).
+/// An acknowledgement covers the id: a key that survives under another id is not intact (spec: SB-03).
 #[test]
 fn a_key_under_another_id_is_not_intact() {
     let mut story = clean_move();
@@ -187,7 +187,7 @@ fn a_key_under_another_id_is_not_intact() {
     assert_eq!(story.judge().gone, 1);
 }
 
-/// A write of unknown outcome is never damage, whether it is present or absent; neither is a refused one
+/// Refused writes and writes of unknown outcome never count as data loss, whether present or absent
 /// (spec: SB-01, SB-03).
 #[test]
 fn an_unknown_write_is_no_damage() {
@@ -218,7 +218,7 @@ fn an_outage_that_never_ends_is_an_outage() {
     assert!(!report.outage_between(at(500), at(600)).unwrap().ended);
 }
 
-/// The time between two runs in one store is no outage, a gap within one is.
+/// A gap within a run is an outage, but the time between two runs in one store is not.
 #[test]
 fn the_time_between_runs_is_no_outage() {
     let mut story = Story::lasting(100);
@@ -275,7 +275,7 @@ fn survivors_that_differ_are_not_clean() {
     assert_eq!(report.reasons.len(), 1);
 }
 
-/// A run in which nothing was acknowledged shows nothing and is not clean (spec: SB-06).
+/// A run without any acknowledged write proves nothing and is not clean (spec: SB-06).
 #[test]
 fn silence_is_not_clean() {
     let report = Story::lasting(1_000).judge();
@@ -283,7 +283,7 @@ fn silence_is_not_clean() {
     assert_eq!(report.write_outage_ms, 1_000.0);
 }
 
-/// The JSON names what the demo reads, and the table says the verdict and the reasons (spec: SB-06).
+/// The JSON has the fields that the demo reads, and the table shows the verdict and the reasons (spec: SB-06).
 #[test]
 fn the_report_is_json_and_a_table() {
     let mut story = clean_move();

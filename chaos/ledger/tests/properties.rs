@@ -10,7 +10,7 @@ mod support;
 use proptest::prelude::*;
 use support::{Story, at};
 
-/// One term of service: which server, how long, and how long none serves after it.
+/// One primary's term: the server, the term's length, and the outage that follows.
 #[derive(Debug, Clone)]
 struct Term {
     pdx: bool,
@@ -19,7 +19,7 @@ struct Term {
     sessions: u64,
 }
 
-/// What is to become of a write.
+/// The intended outcome of a write.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Injected {
     Nothing,
@@ -52,7 +52,7 @@ fn injected() -> impl Strategy<Value = Injected> {
     ]
 }
 
-/// Plays terms of service one after the other, each over sessions of its own. Returns the story and its longest outage.
+/// Simulates consecutive terms, each with its own sessions. Returns the history and its longest outage.
 fn play(terms: &[Term]) -> (Story, i64) {
     let total: i64 = terms.iter().map(|term| term.length + term.outage).sum();
     let mut story = Story::lasting(total);
@@ -82,8 +82,7 @@ fn play(terms: &[Term]) -> (Story, i64) {
 }
 
 proptest! {
-    /// Any sequence of hand-overs, there and back as often as one likes, is clean, and its longest gap is the outage
-    /// (spec: SB-03, X-PERF-01).
+    /// Any sequence of handovers is clean, and its longest gap is the outage (spec: SB-03, X-PERF-01).
     #[test]
     fn hand_overs_are_clean(terms in terms()) {
         let (story, longest) = play(&terms);
@@ -93,8 +92,8 @@ proptest! {
         prop_assert_eq!(report.write_outage_ms, longest as f64);
     }
 
-    /// Writes that were made to vanish or to lose their id are counted, each once and under its own name, and unknown
-    /// writes never are (spec: SB-01, SB-03).
+    /// Each write that is removed or loses its id is counted once, in the right category. Unknown writes are never
+    /// counted (spec: SB-01, SB-03).
     #[test]
     fn injected_damage_is_counted(terms in terms(), faults in prop::collection::vec(injected(), 1..400)) {
         let (mut story, _) = play(&terms);
@@ -134,8 +133,8 @@ proptest! {
         prop_assert_eq!(report.stolen_samples.len() as u64, stolen.min(20));
     }
 
-    /// An old primary that goes on for any time of two ticks or more into the next term is found, and the time found is
-    /// never longer than the true one and at most two ticks shorter (spec: SB-03).
+    /// An old primary that keeps serving for two ticks or more into the next term is detected. The reported overlap
+    /// never exceeds the true one and is at most two ticks shorter (spec: SB-03).
     #[test]
     fn an_injected_overlap_is_measured(terms in terms(), which in any::<prop::sample::Index>(), extra in 20_i64..150) {
         let mut terms = terms;

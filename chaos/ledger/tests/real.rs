@@ -17,8 +17,8 @@ mod on_real_servers {
     use secrecy::SecretString;
     use tempfile::TempDir;
 
-    /// How long anything that has to happen may take on a loaded machine.
-    const PATIENCE: Duration = Duration::from_secs(60);
+    /// The timeout for any expected event on a loaded machine.
+    const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
     struct Scene {
         lab: Lab,
@@ -26,7 +26,7 @@ mod on_real_servers {
     }
 
     impl Scene {
-        /// A MySQL server for each site, the first writable and the ledger's table made on it.
+        /// Starts a MySQL server for each site. The first is writable and has the ledger's table.
         async fn up(name: &str, sites: &[&str]) -> Self {
             let sites = sites
                 .iter()
@@ -102,7 +102,7 @@ mod on_real_servers {
             root.disconnect().await.unwrap();
         }
 
-        /// Makes a replica writable once it has what its source has now.
+        /// Makes a replica writable once it has caught up with its source.
         async fn promote(&self, replica: &str, source: &str) {
             let mut source = self.lab.mysql(source).await.unwrap();
             let mut replica = self.lab.mysql(replica).await.unwrap();
@@ -114,7 +114,7 @@ mod on_real_servers {
             }
         }
 
-        /// Moves the primary role from one site to the other, in the order of a planned move.
+        /// Moves the primary role between sites, in the same order of steps as a planned failover.
         async fn move_primary(&self, from: &str, to: &str) {
             self.execute(from, &["SET GLOBAL super_read_only = ON"]).await;
             self.promote(to, from).await;
@@ -132,9 +132,9 @@ mod on_real_servers {
         }
     }
 
-    /// Waits until what `look` finds is as wanted.
+    /// Polls `look` until its result satisfies `wanted`.
     async fn until<T: Debug>(what: &str, look: impl Fn() -> T, wanted: impl Fn(&T) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while let Some(found) = Some(look()).filter(|found| !wanted(found)) {
             assert!(Instant::now() < deadline, "waited for {what}, found {found:?}");
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -146,7 +146,8 @@ mod on_real_servers {
         until("more writes", || running.counts(), |_| running.acknowledged() >= wanted).await;
     }
 
-    /// In how many sessions each writer had a write acknowledged; nothing when a new session came between two reads of the store.
+    /// Returns the number of sessions in which each writer had an acknowledged write, or `None` if a new session
+    /// appeared between two reads of the store.
     fn sessions(store: &Path) -> Option<[usize; 4]> {
         let (history, _) = load(store).ok()?;
         Some([0, 1, 2, 3].map(WriterNumber).map(|writer| {
@@ -164,8 +165,8 @@ mod on_real_servers {
             .sum()
     }
 
-    /// A primary that is killed with `sync_binlog=1` and comes back keeps every acknowledged write; its writers lived
-    /// through the lost connection, the refused connections and the read-only boot, and the outage is in the report
+    /// A primary with `sync_binlog=1` keeps every acknowledged write across a kill and restart. The writers survive the
+    /// lost connection, refused connections and read-only startup, and the report shows the outage
     /// (spec: SB-01, SB-03).
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_killed_primary_keeps_what_it_acknowledged() {
@@ -212,8 +213,8 @@ mod on_real_servers {
         );
     }
 
-    /// Writes under way when a server freezes are given up and are of unknown outcome; the server executes some of them
-    /// when it goes on, and that is no damage. A restarted client goes on over a new connection (spec: SB-01).
+    /// Writes in flight when a server freezes time out with unknown outcome. The server executes some of them when it
+    /// resumes, which is not data loss. A restarted client continues on a new connection (spec: SB-01).
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_frozen_primary_leaves_writes_of_unknown_outcome() {
         let scene = Scene::up("ledger-freeze", &["iad"]).await;
@@ -241,7 +242,7 @@ mod on_real_servers {
         assert_eq!(report.unrecorded, 0);
     }
 
-    /// Two planned moves, there and back, are clean on both survivors, and each has its own outage
+    /// A planned failover and failback are clean on both survivors, and each has its own outage
     /// (spec: SB-03, X-PERF-01).
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn moves_there_and_back_are_clean() {
@@ -268,8 +269,8 @@ mod on_real_servers {
         }
     }
 
-    /// Two writable servers and clients on both, as after a promotion without a fence: the overlap is seen, and what the
-    /// old primary promised is GONE or STOLEN on the survivor (spec: SB-03).
+    /// With two writable servers and clients on both, as after an unfenced promotion, the overlap is detected and the
+    /// old primary's writes are GONE or STOLEN on the survivor (spec: SB-03).
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_real_split_brain_is_found() {
         let scene = Scene::up("ledger-split", &["iad", "pdx"]).await;
@@ -300,7 +301,8 @@ mod on_real_servers {
             .find(|server| server.server.as_str() == uuid(&scene, "pdx"))
             .unwrap();
         assert_eq!((pdx.gone, pdx.stolen), (0, 0), "the survivor kept its own promises");
-        // Read one by one: together, the second would be given its time to catch up, and it never will.
+        // Read the servers separately. Read together, the ledger would wait for the second to catch up, which never
+        // happens.
         let (history, table) = load(&scene.store()).unwrap();
         let mut tables = Vec::new();
         for site in ["pdx", "iad"] {
@@ -309,8 +311,8 @@ mod on_real_servers {
         assert!(!judge(history, &tables).unwrap().survivors[1].agrees());
     }
 
-    /// The binary that is killed outright has recorded what it was told, and the report exits 0; with a row taken away
-    /// from the survivor it exits 1 and says so in the file (spec: SB-01, SB-06).
+    /// After the binary is killed, its acknowledged writes are on record and `report` exits with 0. With a row deleted
+    /// from the survivor, `report` exits with 1 and the file shows the loss (spec: SB-01, SB-06).
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_killed_ledger_has_recorded_what_it_was_told() {
         let scene = Scene::up("ledger-kill", &["iad"]).await;
@@ -388,7 +390,7 @@ mod on_real_servers {
         tokio::spawn(async move { blocker.query_drop("ALTER TABLE app.ledger COMMENT 'blocked'").await });
         let mut root = scene.lab.mysql("iad").await.unwrap();
         let waiting = "SELECT id FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'";
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while root.query_first::<u64, _>(waiting).await.unwrap().is_none() {
             assert!(Instant::now() < deadline, "no commit waits for an ACK");
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -410,7 +412,7 @@ mod on_real_servers {
             command
                 .args(["--password-env", "LEDGER_PASSWORD", "--store"])
                 .arg(scene.store());
-            let output = tokio::time::timeout(PATIENCE, command.kill_on_drop(true).output()).await;
+            let output = tokio::time::timeout(WAIT_TIMEOUT, command.kill_on_drop(true).output()).await;
             let output = output.expect("the command hangs").unwrap();
             let errors = String::from_utf8_lossy(&output.stderr);
             assert_eq!(output.status.code(), Some(69), "{errors}");

@@ -1,4 +1,4 @@
-//! Replaces the authority of the sidecars' connections and every certificate of it, as an administrator does: while all of them are in use.
+//! Rotates the CA and all certificates of the sidecar connections while they are in use, as an administrator would.
 //!
 //! ```text
 //! trust both authorities ─► use certificates of the new one ─► trust the new one alone
@@ -16,32 +16,32 @@ use bloodraven_types::names::CONTROLLER_CERTIFICATE;
 
 use crate::playground::{ComposeGroup, SITES};
 
-/// How long a program may take until it uses what its files hold.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Pause between two looks.
-const INTERVAL: Duration = Duration::from_millis(300);
-/// What a program logs each time that it has taken its files over.
-const TAKEN: &str = "the certificate of the sidecars' connections was replaced";
-/// The file with the authorities that a program trusts.
-const AUTHORITY: &str = "ca.crt";
+/// The timeout for a component to reload its certificate files.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// The interval between polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// The message that a component logs after each reload.
+const TAKEN: &str = "reloaded the sidecar TLS certificate";
+/// The file that contains the CAs that a component trusts.
+const CA_FILE: &str = "ca.crt";
 
-/// A program has kept its old files. That is its fault, and none of the suite.
+/// A component kept using its old certificates. This is a product failure, not an error of the suite.
 #[derive(Debug, thiserror::Error)]
-#[error("{0} does not take its certificates over")]
+#[error("{0} did not reload its certificates")]
 pub(crate) struct NotReloaded(String);
 
-/// A program with a certificate.
+/// A component that has a certificate.
 struct Holder {
     service: String,
-    /// Where its files are.
+    /// The directory of the certificate files.
     folder: PathBuf,
-    /// What the files of its own certificate are called, before the dot.
+    /// The file stem of the component's certificate and key.
     file: &'static str,
-    /// The name in it.
+    /// The name in the certificate.
     name: String,
 }
 
-/// Replaces all of them, and returns when every program uses the new ones and trusts no other.
+/// Rotates all certificates, and returns when every component uses the new ones and trusts only the new CA.
 pub(crate) async fn replace(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
     let mut holders = vec![Holder {
         service: "topology-manager".to_owned(),
@@ -66,23 +66,23 @@ pub(crate) async fn replace(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
 
 async fn replace_all(group: &ComposeGroup<'_>, holders: &[Holder], own: &Path) -> anyhow::Result<()> {
     let read = |path: &Path| fs::read_to_string(path).with_context(|| format!("reading {}", path.display()));
-    let authority = read(&own.join(AUTHORITY))?;
+    let authority = read(&own.join(CA_FILE))?;
     let trust_both = |holder: &Holder| {
-        let before = read(&holder.folder.join(AUTHORITY))?;
-        holder.write(AUTHORITY, &format!("{before}{authority}"))
+        let before = read(&holder.folder.join(CA_FILE))?;
+        holder.write(CA_FILE, &format!("{before}{authority}"))
     };
     let use_new = |holder: &Holder| {
         let made = certificates::make(own, &holder.name, certificates::FOR_GOOD)?;
         holder.write(&format!("{}.key", holder.file), &read(&made.key)?)?;
         holder.write(&format!("{}.crt", holder.file), &read(&made.certificate)?)
     };
-    let trust_new = |holder: &Holder| holder.write(AUTHORITY, &authority);
+    let trust_new = |holder: &Holder| holder.write(CA_FILE, &authority);
     step(group, holders, trust_both).await?;
     step(group, holders, use_new).await?;
     step(group, holders, trust_new).await
 }
 
-/// Changes the files of all, and waits until each program uses them.
+/// Changes every component's files, and waits until each has reloaded them.
 async fn step(
     group: &ComposeGroup<'_>,
     holders: &[Holder],
@@ -98,7 +98,7 @@ async fn step(
 }
 
 impl Holder {
-    /// Replaces a file, whole, for every reader of the folder.
+    /// Replaces a file atomically.
     fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
         let (path, draft) = (self.folder.join(name), self.folder.join(format!(".{name}")));
         let written = fs::write(&draft, text)
@@ -107,11 +107,11 @@ impl Holder {
         written.with_context(|| format!("writing {}", path.display()))
     }
 
-    /// How often the program has taken its files over.
+    /// Returns how many times the component has reloaded its files.
     fn taken(&self, group: &ComposeGroup<'_>) -> anyhow::Result<usize> {
         let container = group.project.container(&self.service)?;
         let output = Command::new("docker").args(["logs", &container]).output();
-        // Programs log to standard error, and docker gives it back there.
+        // Components log to standard error, which `docker logs` reproduces on its own standard error.
         let log = output.context("running docker")?.stderr;
         Ok(String::from_utf8_lossy(&log).matches(TAKEN).count())
     }
@@ -119,10 +119,10 @@ impl Holder {
     async fn wait_until_taken(&self, group: &ComposeGroup<'_>, before: usize) -> anyhow::Result<()> {
         let began = Instant::now();
         while self.taken(group)? <= before {
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > RELOAD_TIMEOUT {
                 bail!(NotReloaded(self.service.clone()));
             }
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The clients: they write all the time, hold their connections, and remember what they were told.
+//! The test clients, which write continuously, keep their connections and record every acknowledgement.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -14,47 +14,52 @@ use crate::playground::{APPLICATION, ComposeGroup, SITES};
 
 /// Sites that can be primary.
 pub(crate) const CANDIDATES: [&str; 2] = ["iad", "pdx"];
-/// Clients that come by the primary's Service.
+/// The number of clients that connect through the primary's Service.
 const BY_SERVICE: usize = 3;
-/// Where they write, which is the ledger's default.
+/// The clients' database, which is the ledger's default.
 pub(crate) const DATABASE: &str = "app";
 pub(crate) const TABLE: &str = "ledger";
-/// From one write of a client to its next.
+/// The interval between a client's writes.
 const TICK: Duration = Duration::from_millis(100);
-/// Acknowledged writes after which clients count as at work.
+/// The number of acknowledged writes after which the clients count as working.
 const WRITES: u64 = 10;
-/// How long that may take.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Pause between two looks.
-const INTERVAL: Duration = Duration::from_millis(50);
-/// How long a server may take to answer before it counts as lost.
-const ANSWER: Duration = Duration::from_secs(5);
-/// How long most clients wait for the answer to a write. Then they connect anew, and so find a site that has taken over.
-const SHORT_WAIT: Duration = Duration::from_secs(1);
-/// How long one client waits for it: longer than a cut lasts. A commit that waits for another site behind the cut is answered only when the
-/// fence or the healed link lets it go, and a false OK there would reach no other client.
-const LONG_WAIT: Duration = Duration::from_secs(90);
+/// The timeout for the clients to reach that number.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
+/// The interval between polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The timeout after which a server counts as unreachable.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The write timeout of most clients. They then reconnect, and so find a newly promoted site.
+const SHORT_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The write timeout of one client, which exceeds the length of a partition. A commit that waits for a partitioned site
+/// returns only when the server is fenced or the link recovers, and no other client would see a false OK at that point.
+const LONG_WRITE_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Clients at work.
+/// The running clients.
 pub(crate) struct Clients {
-    /// They come by the Service, and hold what they got.
+    /// Clients that connect through the Service and keep their connections.
     by_service: Running,
-    /// One for each site, which knows no other, as clients with an old address do, and reaches it whatever else is cut. Only they find a former
-    /// primary, or a site that is never promoted, taking writes. One more at the first primary waits long for its answers.
+    /// One client per site that connects only to that site, like a client with a stale address, and is unaffected by
+    /// partitions. Only these clients detect writes on a former primary or on a site that is never promoted. An
+    /// additional client on the initial primary has a long write timeout.
     by_address: Vec<Running>,
-    /// What the Service's clients were told, and what the others were.
+    /// The ledger stores of the Service's clients and of the other clients.
     records: [PathBuf; 2],
 }
 
 impl Clients {
-    /// Starts them. Their records go into this folder.
+    /// Starts the clients, with their ledger stores in `folder`.
     pub(crate) async fn start(group: &ComposeGroup<'_>, primary: &str, folder: &Path) -> anyhow::Result<Self> {
-        let mut session = group.application(primary).await.context("making the clients' table")?;
+        let mut session = group
+            .application(primary)
+            .await
+            .context("creating the clients' table")?;
         let table = TableName::new(DATABASE, TABLE)?;
         prepare(&mut session, &table)
             .await
-            .context("making the clients' table")?;
-        // Each verdict reads the whole table at every site, and the rows of earlier scenarios have had theirs.
+            .context("creating the clients' table")?;
+        // Each evaluation reads the whole table on every site, and rows from earlier scenarios have already been
+        // checked.
         let empty = format!("TRUNCATE TABLE {DATABASE}.{TABLE}");
         group
             .root(primary)
@@ -75,10 +80,10 @@ impl Clients {
         };
         let [service, address] = &records;
         let endpoint = group.project.published("orders-primary", "3306")?;
-        let by_service = start(endpoint, BY_SERVICE, SHORT_WAIT, service)?;
-        let waits = SITES.map(|site| (site, SHORT_WAIT)).into_iter();
+        let by_service = start(endpoint, BY_SERVICE, SHORT_WRITE_TIMEOUT, service)?;
+        let waits = SITES.map(|site| (site, SHORT_WRITE_TIMEOUT)).into_iter();
         let by_address = waits
-            .chain([(primary, LONG_WAIT)])
+            .chain([(primary, LONG_WRITE_TIMEOUT)])
             .map(|(site, wait)| start(group.own_address(site)?.to_string(), 1, wait, address));
         Ok(Self {
             by_service,
@@ -87,32 +92,34 @@ impl Clients {
         })
     }
 
-    /// Waits until more writes are acknowledged to the Service's clients, and to one that knows the primary's address.
+    /// Waits until more writes are acknowledged to the Service's clients and to a client that connects directly to the
+    /// primary.
     pub(crate) async fn at_work(&self) -> anyhow::Result<()> {
         let by_address = || self.by_address.iter().map(Running::acknowledged).sum::<u64>();
         let (service, address) = (self.by_service.acknowledged() + WRITES, by_address() + WRITES);
         let began = Instant::now();
         while self.by_service.acknowledged() < service || by_address() < address {
-            if began.elapsed() > PATIENCE {
-                bail!("the clients have not written {WRITES} times within {PATIENCE:?}");
+            if began.elapsed() > PROGRESS_TIMEOUT {
+                bail!("the clients have not written {WRITES} times within {PROGRESS_TIMEOUT:?}");
             }
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// The present moment on the records' timeline.
+    /// Returns the current time on the ledger's timeline.
     pub(crate) fn now(&self) -> MonotonicTime {
         self.by_service.now()
     }
 
-    /// Restarts one of the Service's clients, as a deployment does: it finds the primary anew.
+    /// Restarts one of the Service's clients, as a deployment would, so that it reconnects to the current primary.
     pub(crate) fn restart_one(&self) {
         self.by_service.restart_writer(WriterNumber(0));
     }
 
-    /// Stops them, and judges what they were told by what the sites hold now; in a whole group, once the followers have the last writes too.
-    /// Otherwise by the sites that answer: one that is gone for good hides nothing of what happened before.
+    /// Stops the clients and compares their acknowledged writes with the sites' data. In a recovered group, waits for
+    /// the replicas to catch up first. Otherwise uses the sites that respond, so that a permanently lost site does not
+    /// hide earlier results.
     pub(crate) async fn judge(self, group: &ComposeGroup<'_>, primary: &str, is_whole: bool) -> anyhow::Result<Judged> {
         for running in self.by_address.into_iter().chain([self.by_service]) {
             running.stop().await.context("stopping clients")?;
@@ -131,15 +138,20 @@ impl Clients {
         };
         let mut survivors = Vec::new();
         for site in [primary].into_iter().chain(others) {
-            let answers = async || matches!(tokio::time::timeout(ANSWER, group.application(site)).await, Ok(Ok(_)));
+            let answers = async || {
+                matches!(
+                    tokio::time::timeout(RESPONSE_TIMEOUT, group.application(site)).await,
+                    Ok(Ok(_))
+                )
+            };
             if is_whole || answers().await {
                 survivors.push(survivor(site)?);
             }
         }
         let [service, address] = &self.records;
-        let (by_service, table) = load(service).context("reading what clients were told")?;
-        let (by_address, _) = load(address).context("reading what clients were told")?;
-        let tables = read(&survivors, &table).await.context("reading what survived")?;
+        let (by_service, table) = load(service).context("reading the clients' ledger")?;
+        let (by_address, _) = load(address).context("reading the clients' ledger")?;
+        let tables = read(&survivors, &table).await.context("reading the surviving rows")?;
         let history = by_service.clone().joined(by_address);
         Ok(Judged {
             report: judge(history.clone(), &tables)?,
@@ -149,11 +161,11 @@ impl Clients {
     }
 }
 
-/// What became of what clients were told.
+/// The outcome of the clients' writes.
 pub(crate) struct Judged {
-    /// The verdict on all of it.
+    /// The report for all clients.
     pub(crate) report: Report,
-    /// The same for the Service's clients alone.
+    /// The report for the Service's clients only.
     pub(crate) by_service: Report,
     history: History,
 }
@@ -170,7 +182,7 @@ impl Judged {
     }
 }
 
-/// The site of a server, whose host is named after it.
+/// Returns a server's site, which is derived from its host name.
 pub(crate) fn site_of(name: &str) -> &str {
     let host = name.split(':').next().unwrap_or_default();
     SITES.into_iter().find(|site| host.contains(site)).unwrap_or(host)

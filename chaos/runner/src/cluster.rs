@@ -1,4 +1,5 @@
-//! Scenarios on a cluster: Chaos Mesh gets the objects as they are, and clients in a pod remember what they were told.
+//! Runs scenarios on a cluster: the objects go to Chaos Mesh unchanged, and clients in a pod record their acknowledged
+//! writes.
 //!
 //! ```text
 //! primary at iad ─► clients' pod ─► objects, each when it is due ─► AllInjected ─► AllRecovered ─► Ready ─► the ledger's verdict
@@ -11,7 +12,7 @@ use anyhow::{Context, bail};
 use bloodraven_stack::{Asked, GroupObject};
 use bloodraven_types::Group;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
-use bloodraven_types::words::Durability;
+use bloodraven_types::enums::Durability;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{DeleteParams, DynamicObject, ListParams, PostParams};
 use kube::core::{ApiResource, GroupVersionKind};
@@ -30,24 +31,24 @@ use crate::scene::FIRST;
 const GROUP: &str = "orders";
 /// The clients' pod.
 const CLIENTS: &str = "chaos-clients";
-/// Its container with the clients that come by the primary's Service.
+/// The container whose clients connect through the primary's Service.
 const BY_SERVICE: &str = "service";
-/// The container of the group's pods that fences.
+/// The name of the sidecar container in the group's pods.
 const SIDECAR: &str = "sidecar";
-/// Its container that compares what they were told with what the sites hold.
+/// The container that compares the acknowledged writes with the sites' data.
 const JUDGE: &str = "judge";
-/// How long a pod may take to start, and Chaos Mesh to do what an object says.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// How long the group may take to be ready before.
-const READY: Duration = Duration::from_secs(300);
-/// How long the clients go on after the last fault has ended and writes have to be possible again.
-const AFTERWARDS: Duration = Duration::from_secs(15);
-/// How long a fault lasts that has no duration.
-const MOMENT: Duration = Duration::from_secs(2);
-/// Pause between two looks.
-const INTERVAL: Duration = Duration::from_millis(500);
+/// The timeout for a pod to start, and for Chaos Mesh to apply an object.
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout for the group to become ready before a scenario.
+const READY_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long the clients keep writing once the last fault has ended and writes must have resumed.
+const COOLDOWN_DURATION: Duration = Duration::from_secs(15);
+/// The assumed length of a fault that has no duration.
+const INSTANT_FAULT_DURATION: Duration = Duration::from_secs(2);
+/// The interval between polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Plays those that Chaos Mesh can play by itself.
+/// Runs the scenarios that need only Chaos Mesh.
 pub(crate) fn play_all(scenarios: &[Scenario], namespace: &str) -> anyhow::Result<Vec<Outcome>> {
     let mut chosen = Vec::new();
     for scenario in scenarios {
@@ -57,14 +58,14 @@ pub(crate) fn play_all(scenarios: &[Scenario], namespace: &str) -> anyhow::Resul
         }
     }
     if chosen.is_empty() {
-        bail!("none of these is played on a cluster");
+        bail!("none of the selected scenarios can run on a cluster");
     }
-    println!("{} of {} are played on a cluster", chosen.len(), scenarios.len());
+    println!("{} of {} scenarios can run on a cluster", chosen.len(), scenarios.len());
     let runtime = tokio::runtime::Runtime::new().context("starting the runtime")?;
     runtime.block_on(async {
         let client = Client::try_default()
             .await
-            .context("finding the cluster: KUBECONFIG names it")?;
+            .context("finding the cluster; check KUBECONFIG")?;
         let cluster = Cluster {
             group: GroupObject::of(client.clone(), namespace, GROUP),
             client,
@@ -84,18 +85,18 @@ pub(crate) fn play_all(scenarios: &[Scenario], namespace: &str) -> anyhow::Resul
     })
 }
 
-/// Why a scenario is played on containers alone; none where Chaos Mesh can play it on the charts' pods.
+/// Returns why a scenario can run only on containers, or `None` if Chaos Mesh can run it on the charts' pods.
 fn needs_containers(scenario: &Scenario) -> Option<&'static str> {
     if (scenario.load, scenario.during, scenario.shape) != (Load::None, During::Rest, Shape::AsWritten) {
-        return Some("a load, a moment or another shape is more than objects");
+        return Some("loads, failover phases and other shapes cannot be expressed as Chaos Mesh objects");
     }
     scenario.objects.iter().find_map(|object| match &object.fault {
-        _ if object.is_of_control_plane() => Some("the control plane of a cluster is not the group's to break"),
+        _ if object.is_of_control_plane() => Some("the suite does not inject faults into a cluster's control plane"),
         Fault::IoChaos(_) | Fault::DnsChaos(_) => {
-            Some("Chaos Mesh writes into the container for it, whose root file system is read-only")
+            Some("Chaos Mesh must write into the container for this fault, but the root file system is read-only")
         }
         Fault::PodChaos(chaos) if chaos.container_names.iter().any(|name| name == SIDECAR) => {
-            Some("the sidecar is an init container, which Chaos Mesh does not find")
+            Some("the sidecar is an init container, which Chaos Mesh cannot select")
         }
         Fault::NetworkChaos(_) | Fault::PodChaos(_) | Fault::StressChaos(_) | Fault::TimeChaos(_) => None,
     })
@@ -108,27 +109,31 @@ struct Cluster<'a> {
 }
 
 impl Cluster<'_> {
-    /// An error says why it could not begin.
+    /// Runs a scenario. An error means that the scenario could not start.
     async fn play(&self, scenario: &Scenario) -> anyhow::Result<Outcome> {
-        let before = self.home(scenario.durability).await?;
-        let mut lasts = scenario.bounds.without_writer + AFTERWARDS;
+        let before = self.reset_group(scenario.durability).await?;
+        let mut lasts = scenario.bounds.without_writer + COOLDOWN_DURATION;
         let mut faults = Vec::new();
         for object in &scenario.objects {
             faults.push((object.after()?, object));
         }
         faults.sort_by_key(|(after, _)| *after);
-        let end = |(after, object): &(Duration, &Object)| *after + object.duration().unwrap_or(MOMENT);
+        let end = |(after, object): &(Duration, &Object)| *after + object.duration().unwrap_or(INSTANT_FAULT_DURATION);
         let broken = faults.iter().map(end).max().unwrap_or_default();
         lasts += broken;
-        self.start_clients(&before, broken, lasts + PATIENCE).await?;
+        self.start_clients(&before, broken, lasts + STEP_TIMEOUT).await?;
         let played = self.break_and_judge((scenario, &faults), &before, lasts).await;
-        // A group that cannot even be judged after what it went through has not kept its promises.
-        Ok(played.unwrap_or_else(|error| Outcome::failed(scenario, format!("the group cannot be judged: {error:#}"))))
+        // A group that cannot be evaluated after the faults counts as a failure.
+        Ok(played
+            .unwrap_or_else(|error| Outcome::failed(scenario, format!("the group cannot be evaluated: {error:#}"))))
     }
 
-    /// Waits until the group is ready and promises what the scenario is about, and brings the role to where the objects break it.
-    async fn home(&self, durability: Durability) -> anyhow::Result<Group> {
-        let group = self.group.wait_until("the group being ready", READY, is_ready).await?;
+    /// Waits until the group is ready with this durability, and moves the primary to the site that the faults target.
+    async fn reset_group(&self, durability: Durability) -> anyhow::Result<Group> {
+        let group = self
+            .group
+            .wait_until("the group being ready", READY_TIMEOUT, is_ready)
+            .await?;
         if group.spec.durability != durability {
             let spec = json!({ "spec": { "durability": durability } }).to_string();
             let mut command = self.kubectl()?;
@@ -136,7 +141,10 @@ impl Cluster<'_> {
             checked("kubectl patch", command.output().context("running kubectl")?)?;
         }
         let is_so = |group: &Group| is_ready(group) && has_durability(group, durability);
-        let group = self.group.wait_until("the group's durability", READY, is_so).await?;
+        let group = self
+            .group
+            .wait_until("the group's durability", READY_TIMEOUT, is_so)
+            .await?;
         let is_home = |group: &Group| {
             group
                 .status
@@ -152,10 +160,12 @@ impl Cluster<'_> {
         };
         self.annotate(&format!("{PLANNED_FAILOVER}={FIRST}"))?;
         let has_ended = |group: &Group| asked.has_ended(group);
-        self.group.wait_until("the end of the run", READY, has_ended).await?;
+        self.group
+            .wait_until("the end of the run", READY_TIMEOUT, has_ended)
+            .await?;
         let is_back = |group: &Group| is_ready(group) && is_home(group);
         let what = format!("the primary role being back at {FIRST}");
-        Ok(self.group.wait_until(&what, PATIENCE, is_back).await?)
+        Ok(self.group.wait_until(&what, STEP_TIMEOUT, is_back).await?)
     }
 
     async fn break_and_judge(
@@ -165,7 +175,7 @@ impl Cluster<'_> {
         lasts: Duration,
     ) -> anyhow::Result<Outcome> {
         let played = self.break_all(faults).await;
-        // Whatever has happened: nothing stays broken, and no pod stays.
+        // Remove every fault and the clients' pod, whatever the result.
         let mut deleted = Ok(());
         for (_, object) in faults {
             deleted = deleted.and(self.delete(object).await);
@@ -174,7 +184,7 @@ impl Cluster<'_> {
         let mut parted = Parted::new();
         let whole = self.ready_again(scenario.bounds.whole_again, &mut parted).await;
         let whole_again = healed.elapsed();
-        let measured = self.judge(before, lasts + PATIENCE).await;
+        let measured = self.judge(before, lasts + STEP_TIMEOUT).await;
         let after = self.group.read().await?;
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), self.namespace);
         pods.delete(CLIENTS, &DeleteParams::default().grace_period(0))
@@ -191,7 +201,7 @@ impl Cluster<'_> {
         Ok(Outcome::judged(scenario, verdict, played.err()))
     }
 
-    /// Waits until the group is ready. A site that holds what the primary does not gets a copy, as an administrator asks for it.
+    /// Waits until the group is ready, and requests a reclone of any site that has errant transactions.
     async fn ready_again(&self, limit: Duration, copied: &mut Parted) -> anyhow::Result<()> {
         let began = Instant::now();
         loop {
@@ -225,7 +235,7 @@ impl Cluster<'_> {
         Ok(command)
     }
 
-    /// Gives Chaos Mesh the objects when they are due, all of a moment at once, and waits until all have ended.
+    /// Creates the objects when they are due, simultaneous ones together, and waits until all faults have ended.
     async fn break_all(&self, faults: &[(Duration, &Object)]) -> anyhow::Result<()> {
         let began = Instant::now();
         for due in faults.chunk_by(|(one, _), (next, _)| one == next) {
@@ -236,15 +246,15 @@ impl Cluster<'_> {
                 let manifest: DynamicObject =
                     serde_json::from_value(object.manifest.clone()).context("reading an object")?;
                 let created = self.api(object)?.create(&PostParams::default(), &manifest).await;
-                created.with_context(|| format!("giving {name} to Chaos Mesh, which has to be installed"))?;
+                created.with_context(|| format!("creating {name}; check that Chaos Mesh is installed"))?;
                 println!("  applied: {name}");
             }
             for (_, object) in due {
-                self.wait_for(object, "AllInjected", PATIENCE).await?;
+                self.wait_for(object, "AllInjected", STEP_TIMEOUT).await?;
             }
         }
         for (_, object) in faults.iter().filter(|(_, object)| object.duration().is_some()) {
-            let limit = object.duration().unwrap_or_default() + PATIENCE;
+            let limit = object.duration().unwrap_or_default() + STEP_TIMEOUT;
             self.wait_for(object, "AllRecovered", limit).await?;
         }
         Ok(())
@@ -262,9 +272,9 @@ impl Cluster<'_> {
                 return Ok(());
             }
             if began.elapsed() > limit {
-                bail!("Chaos Mesh does not say {condition} of {name} after {limit:?}");
+                bail!("Chaos Mesh did not report {condition} for {name} within {limit:?}");
             }
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -285,13 +295,14 @@ impl Cluster<'_> {
         let kind = object.manifest.get("kind").and_then(Value::as_str);
         let kind = kind.context("an object has no kind")?;
         let kind = GroupVersionKind::gvk("chaos-mesh.org", "v1alpha1", kind);
-        // All of them are called the same in the plural.
+        // The plural of every Chaos Mesh kind is the same as its singular.
         let resource = ApiResource::from_gvk_with_plural(&kind, &kind.kind.to_lowercase());
         Ok(Api::namespaced_with(self.client.clone(), self.namespace, &resource))
     }
 
-    /// Starts clients that write for so long, and a container that can be asked afterwards. Some come by the primary's Service, and one of
-    /// them is restarted while things are broken; one for each site knows no other.
+    /// Starts clients that write for `lasts`, and a container that evaluates their records afterwards. Some clients use
+    /// the primary's Service, and one of those restarts during the fault. Each site also has a client that connects
+    /// only to that site.
     async fn start_clients(&self, group: &Group, broken: Duration, lasts: Duration) -> anyhow::Result<()> {
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), self.namespace);
         let password = json!({ "secretKeyRef": { "name": format!("mysql-{GROUP}-accounts"), "key": "app-password" } });
@@ -313,7 +324,7 @@ impl Cluster<'_> {
             command.extend(more);
             container(name, json!(command))
         };
-        // The role has moved by then, where it moves.
+        // By then any failover has completed.
         let restart = format!("--restart-after={}s", (broken * 2 / 3).as_secs().max(1));
         let by_service = vec!["--prepare".to_owned(), restart];
         let mut containers = vec![write(BY_SERVICE, format!("mysql-{GROUP}-primary:3306"), by_service)];
@@ -332,25 +343,25 @@ impl Cluster<'_> {
             },
         });
         let pod: Pod = serde_json::from_value(pod).context("writing the clients' pod")?;
-        // An earlier run that was interrupted may have left them.
+        // An interrupted earlier run may have left the pod behind.
         let _ = pods.delete(CLIENTS, &DeleteParams::default().grace_period(0)).await;
         pods.create(&PostParams::default(), &pod)
             .await
             .context("starting the clients' pod")?;
         let began = Instant::now();
         while !runs(&pods.get(CLIENTS).await.context("reading the clients' pod")?) {
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > STEP_TIMEOUT {
                 bail!(
-                    "the clients of {} do not run after {PATIENCE:?}: kubectl describe pod {CLIENTS}",
+                    "the clients of {} are not running after {STEP_TIMEOUT:?}; see kubectl describe pod {CLIENTS}",
                     group.key
                 );
             }
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// The image that the group's sidecars have.
+    /// Returns the image of the group's sidecars.
     async fn image(&self, pods: &Api<Pod>) -> anyhow::Result<String> {
         let own = ListParams::default().labels(&format!(
             "app.kubernetes.io/name=mysql,app.kubernetes.io/instance={GROUP}"
@@ -367,15 +378,15 @@ impl Cluster<'_> {
             .with_context(|| format!("no pod of {GROUP} has a sidecar"))
     }
 
-    /// Waits until the clients have ended, and has their ledger compared with what the sites hold.
+    /// Waits until the clients exit, and compares their ledger with the sites' data.
     async fn judge(&self, before: &Group, lasts: Duration) -> anyhow::Result<Measured> {
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), self.namespace);
         let began = Instant::now();
         while runs(&pods.get(CLIENTS).await.context("reading the clients' pod")?) {
-            if began.elapsed() > lasts + PATIENCE {
-                bail!("the clients go on after their {lasts:?}");
+            if began.elapsed() > lasts + STEP_TIMEOUT {
+                bail!("the clients are still running after {lasts:?}");
             }
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let now = self.group.read().await?;
         let primary = now.status.active_site.context("the group has no primary")?;
@@ -391,7 +402,7 @@ impl Cluster<'_> {
         )
     }
 
-    /// What the ledger's program says of these clients.
+    /// Returns the output of `bloodraven-ledger report` for these clients.
     fn report(&self, clients: &[&str], survivors: &[String]) -> anyhow::Result<String> {
         let mut command = self.kubectl()?;
         command.args(["exec", CLIENTS, "--container", JUDGE, "--"]);
@@ -404,7 +415,7 @@ impl Cluster<'_> {
         command.args(clients.iter().map(|name| format!("--store={}", store(name))));
         command.args(survivors);
         let output = command.output().context("running kubectl")?;
-        // An exit status of 1 says that the ledger is not clean, which its report says too.
+        // Exit status 1 means that the ledger is not clean, which the report also states.
         if output.stdout.is_empty() {
             return checked("kubectl exec", output);
         }
@@ -412,12 +423,12 @@ impl Cluster<'_> {
     }
 }
 
-/// Where the clients of a container remember what they were told.
+/// Returns the path of a container's ledger store.
 fn store(container: &str) -> String {
     format!("/ledger/{container}.sqlite")
 }
 
-/// Whether the clients write.
+/// Whether the clients are still running.
 fn runs(pod: &Pod) -> bool {
     let statuses = pod
         .status

@@ -1,10 +1,11 @@
-//! The chaos suite: breaks the compose file's group as Chaos Mesh objects say, and judges it by what clients were told.
+//! The chaos suite: injects the faults that Chaos Mesh objects describe into the Compose group, and checks the result
+//! against the writes that were acknowledged to clients.
 //!
 //! ```text
 //! chaos/scenarios/*.yaml ─► scenario ─► play: load, fault (proven), end of the fault, group whole again ─► the ledger's verdict ─► report
 //! ```
 //!
-//! `chaos/README.md` says how to use it.
+//! See `chaos/README.md` for usage.
 
 mod certificates;
 mod clients;
@@ -28,13 +29,13 @@ mod suite;
 mod upgrade;
 mod writable;
 
-use bloodraven_xtask::Workspace;
-use bloodraven_xtask::cli::{Chaos, Experiment};
+use bloodraven_tasks::Workspace;
+use bloodraven_tasks::cli::{Chaos, Experiment};
 
-/// Does what `cargo xtask chaos` asks for.
+/// Runs `cargo xtask chaos`.
 ///
 /// # Errors
-/// When a scenario breaks a bound, or nothing can be played.
+/// Fails if a scenario violates a bound or no scenario can run.
 pub fn run(workspace: &Workspace, options: &Chaos) -> anyhow::Result<()> {
     match &options.experiment {
         Some(Experiment::SplitBrain { json }) => split_brain::run(workspace, json.as_deref()),

@@ -1,4 +1,4 @@
-//! What the primary's server does beside the clients' writes: a backup, a long write, an `ALTER TABLE`, and what else makes a fence hard.
+//! Additional load on the primary that makes fencing harder, such as a backup, a long write or an `ALTER TABLE`.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use bloodraven_lab::LocalServer;
 use bloodraven_stack::GroupObject;
 use bloodraven_types::Group;
-use bloodraven_types::words::Phase;
+use bloodraven_types::enums::Phase;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
@@ -16,34 +16,34 @@ use crate::certificates;
 use crate::playground::{ComposeGroup, docker};
 use crate::scenario::Load;
 
-/// Doublings of the first row of the big table: 262,144 rows.
+/// How many times the large table is doubled, starting from one row: 262,144 rows.
 const DOUBLINGS: usize = 18;
-/// How long a load may take until it is under way.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// Pause between two looks.
-const INTERVAL: Duration = Duration::from_millis(50);
-/// More than any server here takes.
-const MANY: usize = 400;
-/// A table for writes beside the clients'.
+/// The timeout for a load to start.
+const START_TIMEOUT: Duration = Duration::from_secs(20);
+/// The interval between polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// More connections than any test server accepts.
+const MAX_CONNECTIONS: usize = 400;
+/// Creates the table for writes other than the clients'.
 const MAKE_WRITES: &str = "CREATE TABLE IF NOT EXISTS app.chaos_writes (slept INT)";
 /// The prepared XA transaction.
 const TRANSACTION: &str = "'chaos'";
 
-/// A load that is under way.
+/// A running load.
 #[derive(Default)]
 pub(crate) struct Running {
-    /// Sessions whose locks or places are held until they end.
+    /// Sessions that hold locks or connection slots until they are closed.
     held: Vec<Conn>,
-    /// A statement that takes its time. A fence may end it.
+    /// A long-running statement, which a fence may kill.
     statement: Option<JoinHandle<()>>,
-    /// Waits for a fence, and lifts it.
+    /// A task that waits for a fence and lifts it.
     script: Option<JoinHandle<anyhow::Result<()>>>,
-    /// A container that stands still.
+    /// A frozen container.
     paused: Option<String>,
 }
 
 impl Running {
-    /// Begins a load at this site, and returns when the server has it.
+    /// Starts a load on `site`, and returns once it is active on the server.
     pub(crate) async fn start(group: &ComposeGroup<'_>, site: &str, load: Load) -> anyhow::Result<Self> {
         let mut running = Self::default();
         if load == Load::None {
@@ -63,7 +63,7 @@ impl Running {
             Load::LongWrite => {
                 session.query_drop(MAKE_WRITES).await?;
                 running.run(session, "INSERT INTO app.chaos_writes SELECT SLEEP(45)");
-                under_way(group, site, "INSERT INTO app.chaos_writes%").await?;
+                await_statement(group, site, "INSERT INTO app.chaos_writes%").await?;
             }
             Load::OnlineAlter => {
                 fill(&mut session).await?;
@@ -71,7 +71,7 @@ impl Running {
                     session,
                     "ALTER TABLE app.chaos_rows ENGINE = InnoDB, ALGORITHM = INPLACE",
                 );
-                under_way(group, site, "ALTER TABLE app.chaos_rows%").await?;
+                await_statement(group, site, "ALTER TABLE app.chaos_rows%").await?;
             }
             Load::PreparedXa => {
                 session.query_drop(MAKE_WRITES).await?;
@@ -81,7 +81,7 @@ impl Running {
                 session.query_drop(format!("XA PREPARE {TRANSACTION}")).await?;
                 running.held.push(session);
             }
-            Load::NoConnections => running.held = fill_up(group, site).await?,
+            Load::NoConnections => running.held = exhaust_connections(group, site).await?,
             Load::NoSidecar => {
                 let container = group.project.container(&format!("sidecar-{site}"))?;
                 docker(["pause", &container])?;
@@ -96,25 +96,26 @@ impl Running {
         Ok(running)
     }
 
-    /// Runs a statement that takes its time. How it ends is the server's affair: a fence may have to end it.
+    /// Runs a long statement. The result is ignored, because a fence may have to kill the statement.
     fn run(&mut self, mut session: Conn, statement: &'static str) {
         self.statement = Some(tokio::spawn(async move { drop(session.query_drop(statement).await) }));
     }
 
-    /// The same anew whenever it is done, until it is refused: one is always under way, whenever a fence comes.
+    /// Repeats a statement until it fails, so that one is running whenever the fence arrives.
     fn run_again_and_again(&mut self, mut session: Conn, statement: &'static str) {
         self.statement = Some(tokio::spawn(async move {
             while session.query_drop(statement).await.is_ok() {}
         }));
     }
 
-    /// Ends its sessions, which the servers may have ended long ago. An error says that it did not do what it was there for.
+    /// Closes the load's sessions, which the server may already have killed. An error means that the load did not serve
+    /// its purpose.
     pub(crate) async fn end(&mut self) -> anyhow::Result<()> {
         let script = self.script.take_if(|script| script.is_finished());
         let waits = self.script.is_some();
         self.stop()?;
         if waits {
-            bail!("no fence came that could be lifted");
+            bail!("the server was never fenced, so the script had no fence to lift");
         }
         match script {
             Some(script) => script.await.context("the script that lifts a fence")?,
@@ -136,7 +137,7 @@ impl Running {
         }
     }
 
-    /// Whether a statement that was to go on has ended.
+    /// Whether a statement that should still be running has ended.
     pub(crate) fn is_over(&self) -> bool {
         self.statement.as_ref().is_some_and(JoinHandle::is_finished)
     }
@@ -144,19 +145,20 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // Docker has no container any more that it could not wake.
+        // Unpausing fails only if the container no longer exists.
         let _ = self.stop();
     }
 }
 
-/// Opens the server for writes as soon as the record of a planned failover says that it is fenced, long before the target is opened.
+/// Makes the server writable as soon as a planned failover records it as fenced, well before the target becomes
+/// writable.
 async fn open_when_fenced(group: GroupObject, site: String, socket: PathBuf) -> anyhow::Result<()> {
     let is_fenced = |group: &Group| {
         let run = group.run().filter(|run| !run.phase.is_terminal());
         run.is_some_and(|run| run.phase > Phase::Fencing)
     };
-    group.wait_until("a fenced source", PATIENCE, is_fenced).await?;
-    // Sessions that were there before are ended after the fence.
+    group.wait_until("a fenced source", START_TIMEOUT, is_fenced).await?;
+    // Connect only now, because existing sessions are killed after the fence.
     let server = LocalServer {
         site: &site,
         socket: &socket,
@@ -166,7 +168,7 @@ async fn open_when_fenced(group: GroupObject, site: String, socket: PathBuf) -> 
     Ok(())
 }
 
-/// Ends a prepared transaction, which outlives its session, its server and the move to another one.
+/// Rolls back the prepared XA transaction, which survives disconnects, restarts and failovers.
 pub(crate) async fn roll_back(group: &ComposeGroup<'_>, primary: &str) -> anyhow::Result<()> {
     let mut session = group.root(primary).await?;
     let prepared: Vec<(i64, i64, i64, String)> = session.query("XA RECOVER").await?;
@@ -176,7 +178,7 @@ pub(crate) async fn roll_back(group: &ComposeGroup<'_>, primary: &str) -> anyhow
     Ok(())
 }
 
-/// Makes a table that takes seconds to copy, once.
+/// Creates a table that takes seconds to copy, unless it exists.
 async fn fill(session: &mut Conn) -> anyhow::Result<()> {
     let create = "CREATE TABLE IF NOT EXISTS app.chaos_rows (id INT AUTO_INCREMENT PRIMARY KEY, text CHAR(200) NOT NULL DEFAULT 'x')";
     session.query_drop(create).await?;
@@ -194,8 +196,8 @@ async fn fill(session: &mut Conn) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until the server works on a statement.
-async fn under_way(group: &ComposeGroup<'_>, site: &str, like: &str) -> anyhow::Result<()> {
+/// Waits until the server is executing a matching statement.
+async fn await_statement(group: &ComposeGroup<'_>, site: &str, like: &str) -> anyhow::Result<()> {
     let mut session = group.root(site).await?;
     let began = Instant::now();
     loop {
@@ -204,22 +206,22 @@ async fn under_way(group: &ComposeGroup<'_>, site: &str, like: &str) -> anyhow::
         if count.unwrap_or_default() > 0 {
             return Ok(());
         }
-        if began.elapsed() > PATIENCE {
-            bail!("{site} does not work on {like}");
+        if began.elapsed() > START_TIMEOUT {
+            bail!("{site} is not executing {like}");
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Takes every connection that the server has for applications.
-async fn fill_up(group: &ComposeGroup<'_>, site: &str) -> anyhow::Result<Vec<Conn>> {
+/// Opens every connection that the server allows to applications.
+async fn exhaust_connections(group: &ComposeGroup<'_>, site: &str) -> anyhow::Result<Vec<Conn>> {
     let mut held = Vec::new();
-    while held.len() < MANY {
+    while held.len() < MAX_CONNECTIONS {
         match group.application(site).await {
             Ok(session) => held.push(session),
             Err(mysql_async::Error::Server(error)) if error.code == 1040 => return Ok(held),
             Err(error) => return Err(error).with_context(|| format!("taking {site}'s connections")),
         }
     }
-    bail!("{site} takes more than {MANY} connections")
+    bail!("{site} accepts more than {MAX_CONNECTIONS} connections")
 }

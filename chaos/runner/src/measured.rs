@@ -1,4 +1,4 @@
-//! What clients saw of a scenario, in numbers: by their records, or by what the ledger's program says of them.
+//! The clients' measurements of a scenario, from their ledger stores or from the output of `bloodraven-ledger`.
 
 use std::collections::BTreeMap;
 
@@ -9,23 +9,23 @@ use bloodraven_ledger::{MonotonicTime, Report, SurvivorReport};
 use crate::clients::{Judged, site_of};
 use crate::playground::Parted;
 
-/// Clients stop one after the other, so that a record always ends with a short time without a write.
+/// Clients stop one after another, so every record ends with a short gap without writes.
 const ENDING_MS: f64 = 1_000.0;
 
-/// What clients saw, in numbers.
+/// The clients' measurements.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Measured {
     pub(crate) acknowledged: u64,
     pub(crate) overlap_s: f64,
-    /// The same for the Service's clients alone.
+    /// The overlap seen by the Service's clients only.
     pub(crate) service_overlap_s: f64,
     pub(crate) gone: u64,
     pub(crate) stolen: u64,
-    /// How many of both each site had acknowledged.
+    /// The number of gone and stolen writes, by acknowledging site.
     pub(crate) lost: BTreeMap<String, u64>,
-    /// Writes that no site has and whose answer no client got: a lost primary may have committed them.
+    /// Writes that no site has and that got no response. A lost primary may have committed them.
     pub(crate) unanswered: u64,
-    /// Times without a write of the Service's clients, the shortest first, and whether each has ended.
+    /// The write outages of the Service's clients, shortest first.
     pub(crate) outages_s: Vec<f64>,
     pub(crate) ended: bool,
     /// Whether every site holds the same rows.
@@ -33,13 +33,13 @@ pub(crate) struct Measured {
 }
 
 impl Measured {
-    /// What the records say, of the time between these moments where it is about an outage.
+    /// Measures from the ledger's reports. Only outages between `begun` and `ended` count.
     pub(crate) fn of(judged: &Judged, begun: MonotonicTime, ended: MonotonicTime) -> Self {
         let during = |outage: &&Outage| outage.to > begun && outage.from < ended;
         Self::new(&judged.report, &judged.by_service, during)
     }
 
-    /// The same by what the ledger's program says: of all clients, and of the Service's alone.
+    /// Measures from the JSON reports of `bloodraven-ledger` for all clients and for the Service's clients.
     pub(crate) fn read(all: &str, by_service: &str) -> anyhow::Result<Self> {
         Ok(Self::new(&read(all)?, &read(by_service)?, |_| true))
     }
@@ -61,19 +61,19 @@ impl Measured {
         }
     }
 
-    /// The sites that report more transactions as theirs alone than the clients have lost, each in a sentence. Such a count would excuse
-    /// any loss.
+    /// Returns a message for each site that reports more errant transactions than the clients can have lost. An
+    /// inflated count would excuse any loss.
     pub(crate) fn overstated(&self, parted: &Parted) -> Vec<String> {
         let (lost, unanswered) = (self.gone + self.stolen, self.unanswered);
         let too_many = parted.iter().filter(|(_, alone)| **alone > lost + unanswered);
         too_many
             .map(|(site, alone)| {
-                format!("{site} reports {alone} transactions alone, where {lost} are lost and {unanswered} unanswered")
+                format!("{site} reports {alone} transactions as errant, but only {lost} writes are lost and {unanswered} got no response")
             })
             .collect()
     }
 
-    /// The outage that `percent` % of them do not exceed.
+    /// Returns the given percentile of the write outages.
     pub(crate) fn outage_s(&self, percent: usize) -> f64 {
         let last = self.outages_s.len().saturating_sub(1);
         let index = (self.outages_s.len() * percent).div_ceil(100).saturating_sub(1);
@@ -95,10 +95,10 @@ fn by_site<'a>(servers: impl Iterator<Item = (&'a str, u64)>) -> BTreeMap<String
     sites
 }
 
-/// What the ledger's program prints, in JSON; its table may follow.
+/// Parses the JSON report of `bloodraven-ledger`, ignoring the table that may follow it.
 fn read(text: &str) -> anyhow::Result<Report> {
     let mut values = serde_json::Deserializer::from_str(text).into_iter::<Report>();
-    let report = values.next().context("the ledger says nothing")?;
+    let report = values.next().context("the ledger printed no report")?;
     report.with_context(|| format!("reading the ledger's report: {text}"))
 }
 
@@ -106,7 +106,7 @@ fn read(text: &str) -> anyhow::Result<Report> {
 mod tests {
     use super::{Measured, Parted};
 
-    /// A site may count the lost writes and those that were never answered, and no other. report: B70
+    /// A site may report only lost and unanswered writes as errant. report: B70
     #[test]
     fn a_count_that_is_too_high_is_named() {
         let seen = Measured {

@@ -1,40 +1,40 @@
-//! `cargo xtask chaos mutants`: does the suite see that a safeguard is missing? Each patch of `chaos/mutants` takes one out, and names the
-//! scenario that has to break a bound then, and which.
+//! `cargo xtask chaos mutants`: checks that the suite detects a missing safeguard. Each patch in `chaos/mutants`
+//! removes one safeguard and names the scenario and the bound that must then fail.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, bail};
-use bloodraven_xtask::Workspace;
+use bloodraven_tasks::Workspace;
 
 use crate::outcome::Result;
 use crate::playground::{Extras, docker};
 use crate::scenario::{SCENARIOS, Scenario};
-use crate::suite::{play_until_shown, with_group};
+use crate::suite::{run_with_retries, with_group};
 
-/// The folder of patches.
+/// The directory of patches.
 const FOLDER: &str = "chaos/mutants";
-/// What the line of a patch begins with that names its scenario.
+/// The prefix of the patch line that names the scenario.
 const SCENARIO: &str = "Scenario: ";
-/// What the line begins with that says how the broken bound is told.
+/// The prefix of the patch line that quotes the expected failure message.
 const BREAKS: &str = "Breaks: ";
-/// Between bounds of which one has to break.
+/// Separates alternative failure messages.
 const OR: &str = " or ";
 /// The image with a safeguard left out.
 const IMAGE: &str = "bloodraven:mutant";
 
-/// A patch that takes a safeguard out.
+/// A patch that removes a safeguard.
 #[derive(Debug)]
 struct Mutant {
     name: String,
     patch: PathBuf,
-    /// What has to break a bound.
+    /// The scenario that must fail.
     scenario: String,
-    /// Words of that bound, or of several of which one has to break. Others may break by chance.
+    /// Part of the expected failure message, or several alternatives. Other bounds may be violated by chance.
     breaks: String,
 }
 
-/// Builds and plays each.
+/// Builds and tests each mutant.
 pub(crate) fn run(workspace: &Workspace, only: Option<&str>) -> anyhow::Result<()> {
     let mut mutants = read_folder(&workspace.path(FOLDER))?;
     mutants.retain(|mutant| only.is_none_or(|only| mutant.name.contains(only)));
@@ -46,7 +46,7 @@ pub(crate) fn run(workspace: &Workspace, only: Option<&str>) -> anyhow::Result<(
     let mut lines = Vec::new();
     let mut unseen = 0;
     for mutant in &mutants {
-        println!("\n{}: building it; the first takes some minutes", mutant.name);
+        println!("\n{}: building; the first build takes several minutes", mutant.name);
         build(&copy, mutant)?;
         let scenario = scenarios.iter().find(|scenario| scenario.name == mutant.scenario);
         let scenario =
@@ -57,7 +57,7 @@ pub(crate) fn run(workspace: &Workspace, only: Option<&str>) -> anyhow::Result<(
             ..Extras::default()
         };
         let outcome = with_group(workspace, &extras, async |project| {
-            Ok(play_until_shown(project, scenario, true).await)
+            Ok(run_with_retries(project, scenario, true).await)
         })?;
         let broken = match &outcome.result {
             Result::Failed(why) => why
@@ -68,7 +68,7 @@ pub(crate) fn run(workspace: &Workspace, only: Option<&str>) -> anyhow::Result<(
         let is_seen = broken.is_some();
         unseen += usize::from(!is_seen);
         let verdict = if is_seen { "seen" } else { "NOT SEEN" };
-        let broken = broken.map_or_else(|| format!("not a word of {:?}", mutant.breaks), Clone::clone);
+        let broken = broken.map_or_else(|| format!("no failure mentions {:?}", mutant.breaks), Clone::clone);
         lines.push(format!(
             "{verdict:<9} {:<20} {}: {broken}",
             mutant.name, mutant.scenario
@@ -77,7 +77,7 @@ pub(crate) fn run(workspace: &Workspace, only: Option<&str>) -> anyhow::Result<(
     docker(["image", "rm", IMAGE])?;
     println!("\n{}", lines.join("\n"));
     if unseen > 0 {
-        bail!("{unseen} of {} missing safeguards break no bound", mutants.len());
+        bail!("{unseen} of {} missing safeguards were not detected", mutants.len());
     }
     Ok(())
 }
@@ -91,7 +91,7 @@ fn read_folder(folder: &Path) -> anyhow::Result<Vec<Mutant>> {
         let text = std::fs::read_to_string(&patch).with_context(reading)?;
         let said = |about: &str| {
             let said = text.lines().find_map(|line| line.strip_prefix(about));
-            let said = said.with_context(|| format!("{}: no line says \"{about}…\"", patch.display()))?;
+            let said = said.with_context(|| format!("{}: no line starts with \"{about}\"", patch.display()))?;
             anyhow::Ok(said.to_owned())
         };
         let (scenario, breaks) = (said(SCENARIO)?, said(BREAKS)?);
@@ -107,7 +107,7 @@ fn read_folder(folder: &Path) -> anyhow::Result<Vec<Mutant>> {
     Ok(mutants)
 }
 
-/// A copy of the latest commit, always at the same place: cargo builds there only what has changed since the last time.
+/// Clones the latest commit to a fixed path, so that cargo builds incrementally.
 fn copy(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     let copy = workspace.programs().with_file_name("mutants");
     if copy.exists() {
@@ -118,7 +118,7 @@ fn copy(workspace: &Workspace) -> anyhow::Result<PathBuf> {
         .args(["clone", "--quiet", "--shared"])
         .arg(workspace.path("."))
         .arg(&copy);
-    succeed(&mut clone)?;
+    run_checked(&mut clone)?;
     Ok(copy)
 }
 
@@ -128,19 +128,19 @@ fn build(copy: &Path, mutant: &Mutant) -> anyhow::Result<()> {
         command.current_dir(copy).args(arguments);
         command
     };
-    succeed(&mut git(&["checkout", "--quiet", "--", "."]))?;
-    succeed(git(&["apply"]).arg(&mutant.patch))?;
+    run_checked(&mut git(&["checkout", "--quiet", "--", "."]))?;
+    run_checked(git(&["apply"]).arg(&mutant.patch))?;
     let mut images = Command::new("cargo");
     images
         .current_dir(copy)
         .args(["xtask", "images", "--profile", "dev", "--tag", IMAGE]);
-    succeed(&mut images)
+    run_checked(&mut images)
 }
 
-fn succeed(command: &mut Command) -> anyhow::Result<()> {
+fn run_checked(command: &mut Command) -> anyhow::Result<()> {
     let status = command.status().with_context(|| format!("running {command:?}"))?;
     if !status.success() {
-        bail!("{command:?} ended with {status}");
+        bail!("{command:?} exited with {status}");
     }
     Ok(())
 }
@@ -153,7 +153,7 @@ mod tests {
     use super::{FOLDER, read_folder};
     use crate::scenario::{SCENARIOS, Scenario};
 
-    /// Each patch applies to the sources as they are, and its scenario is in the catalogue.
+    /// Each patch applies to the current sources, and its scenario is in the catalogue.
     #[test]
     fn patches_apply() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");

@@ -1,4 +1,4 @@
-//! What the group said of itself while it was broken, for the picture.
+//! Records the group's status during a scenario, for the timeline chart.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bloodraven_stack::GroupObject;
 use bloodraven_types::emergency::StopProof;
-use bloodraven_types::words::EmergencyOutcome;
+use bloodraven_types::enums::EmergencyOutcome;
 use bloodraven_types::{Group, RunId};
 use jiff::Timestamp;
 use mysql_async::Opts;
@@ -15,58 +15,59 @@ use tokio::task::JoinHandle;
 use crate::playground::{LeaseTerm, WriteLease};
 use crate::writable::{self, Looks};
 
-/// Pause between two looks at the lease.
-const INTERVAL: Duration = Duration::from_millis(400);
-/// How long one watch of the group lasts. One that has lost its API server would pause for longer.
-const WATCH: Duration = Duration::from_secs(5);
+/// The interval between reads of the lease.
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(400);
+/// The length of one watch of the group. A longer watch would stall for longer after losing the API server.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Something that changed.
+/// An observed change.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub(crate) struct Change {
-    /// When it was seen.
+    /// When the change was observed.
     pub(crate) at: Timestamp,
-    /// What it is since then.
+    /// The new state.
     pub(crate) what: String,
 }
 
-/// A time in which a site had the write lease.
+/// An interval in which a site held the write lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Held {
     pub(crate) site: String,
     pub(crate) from: Timestamp,
-    /// When it ran out, or was given back.
+    /// When the lease expired or was released.
     pub(crate) to: Timestamp,
 }
 
-/// All that was seen.
+/// All observations.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) changes: Vec<Change>,
     pub(crate) leases: Vec<Held>,
-    /// Whether each site's server would have taken writes.
+    /// The probes of whether each site's server was writable.
     pub(crate) looks: Looks,
-    /// Emergencies that have ended: the group itself remembers the latest only.
+    /// Completed emergency failovers. The group's status keeps only the latest.
     emergencies: BTreeMap<RunId, Ended>,
 }
 
-/// The end of an emergency.
+/// A completed emergency failover.
 #[derive(Clone, Copy, Debug)]
 struct Ended {
-    /// When it was seen first.
+    /// When the completion was first observed.
     at: Timestamp,
     outcome: EmergencyOutcome,
-    /// Whether the lease of the former primary was not waited for, since no site acknowledged its writes any more.
+    /// Whether the failover skipped waiting for the former primary's lease, because no site acknowledged that primary's
+    /// writes any longer.
     before_the_lease: bool,
 }
 
-/// Looks at the group until it is stopped.
+/// Observes the group until stopped.
 pub(crate) struct Observer {
     seen: Arc<Mutex<Seen>>,
     tasks: Vec<JoinHandle<()>>,
 }
 
 impl Observer {
-    /// `logins` says how the clients of each site reach its server.
+    /// Starts observing. `logins` holds the connection options of each site's local clients.
     pub(crate) fn start(object: GroupObject, lease: WriteLease, logins: Vec<(&'static str, Opts)>) -> Self {
         let seen: Arc<Mutex<Seen>> = Arc::default();
         let watch = |(site, login)| {
@@ -84,8 +85,9 @@ impl Observer {
                     seen.note(describe(group));
                     false
                 };
-                // It ends by its limit. While the API server is away nothing is seen, and nothing changes.
-                let _ = object.wait_until("nothing", WATCH, note).await;
+                // The watch ends at its timeout. While the API server is down, the status can be neither observed nor
+                // changed.
+                let _ = object.wait_until("nothing", WATCH_TIMEOUT, note).await;
             }
         }));
         let all = Arc::clone(&seen);
@@ -94,20 +96,20 @@ impl Observer {
                 if let Ok(term) = lease.read().await {
                     locked(&all).note_lease(term, now());
                 }
-                tokio::time::sleep(INTERVAL).await;
+                tokio::time::sleep(LEASE_POLL_INTERVAL).await;
             }
         }));
         Self { seen, tasks }
     }
 
-    /// Adds what was done to the group.
+    /// Records an action of the suite.
     pub(crate) fn add(&self, what: impl Into<String>) {
         let what = what.into();
         println!("  {what}");
         locked(&self.seen).note(vec![what]);
     }
 
-    /// Where the role was seen last.
+    /// Returns the last observed primary site.
     pub(crate) fn primary(&self) -> Option<String> {
         let seen = locked(&self.seen);
         let mut latest = seen
@@ -118,7 +120,7 @@ impl Observer {
         latest.next().map(str::to_owned)
     }
 
-    /// Whether an emergency after that one had ended at this moment.
+    /// Whether an emergency failover later than `known` had completed by `moment`.
     pub(crate) fn was_over(&self, known: Option<RunId>, moment: Timestamp) -> bool {
         let seen = locked(&self.seen);
         let mut later = seen.emergencies.iter().filter(|(run, _)| Some(**run) != known);
@@ -140,7 +142,7 @@ fn locked(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// This moment, on the clock that the containers share.
+/// Returns the current time on the clock that the containers share.
 #[expect(clippy::disallowed_methods, reason = "there is no virtual world here")]
 pub(crate) fn now() -> Timestamp {
     Timestamp::now()
@@ -159,26 +161,27 @@ impl Seen {
         }
     }
 
-    /// Whether an emergency has promoted a site that the group did not know of then.
+    /// Whether an emergency failover has promoted a site since `before`.
     pub(crate) fn has_promoted_since(&self, before: &Group) -> bool {
         self.since(before)
             .any(|ended| ended.outcome == EmergencyOutcome::Promoted)
     }
 
-    /// Whether one has done so while the former primary still had its lease: that one may be open until its lease runs out.
+    /// Whether such a promotion happened while the former primary held its lease. That primary may stay writable until
+    /// the lease expires.
     pub(crate) fn has_promoted_before_the_lease(&self, before: &Group) -> bool {
         self.since(before)
             .any(|ended| ended.outcome == EmergencyOutcome::Promoted && ended.before_the_lease)
     }
 
-    /// The emergencies that the group did not know of then.
+    /// Returns the emergency failovers since `before`.
     fn since(&self, before: &Group) -> impl Iterator<Item = &Ended> {
         let known = before.status.emergency.as_ref().map(|run| run.run_id);
         let later = self.emergencies.iter().filter(move |(run, _)| Some(**run) != known);
         later.map(|(_, ended)| ended)
     }
 
-    /// Remembers what was not so before. Each word begins with what it is about.
+    /// Records the facts that have changed. Each fact starts with its subject.
     fn note(&mut self, now_true: Vec<String>) {
         for what in now_true {
             let about = what.split(':').next().map(str::to_owned);
@@ -193,7 +196,7 @@ impl Seen {
         }
     }
 
-    /// Remembers who has the lease. A term that is renewed goes on, and one that is given back ends at once.
+    /// Records the lease holder. A renewal extends the current term, and a release ends it immediately.
     fn note_lease(&mut self, term: Option<LeaseTerm>, now: Timestamp) {
         let latest = self.leases.last_mut().filter(|held| held.to > now);
         match (latest, term) {
@@ -229,7 +232,7 @@ mod tests {
     use super::Seen;
     use crate::playground::LeaseTerm;
 
-    /// A lease is one stretch for as long as it is renewed, ends when it is given back, and begins anew at another site.
+    /// A lease term lasts while the lease is renewed and ends on release. Another site's lease starts a new term.
     #[test]
     fn terms_of_the_lease_are_told_apart() {
         let at = |seconds| Timestamp::UNIX_EPOCH + SignedDuration::from_secs(seconds);

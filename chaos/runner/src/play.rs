@@ -1,4 +1,4 @@
-//! Plays one scenario from a group that is whole to one that is whole again, and judges it.
+//! Runs one scenario, from a healthy group until the group has recovered, and evaluates the result.
 //!
 //! ```text
 //! primary at iad ─► clients ─► scene: load, moment, faults and their end ─► whole again ─► what clients were told
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use bloodraven_ledger::MonotonicTime;
 use bloodraven_types::Group;
-use bloodraven_types::words::{EmergencyOutcome, Phase};
+use bloodraven_types::enums::{EmergencyOutcome, Phase};
 
 use crate::certificates::NotReloaded;
 use crate::clients::Clients;
@@ -23,23 +23,23 @@ use crate::playground::{ComposeGroup, Container, SITES, docker};
 use crate::scenario::{Load, Scenario};
 use crate::scene::{FIRST, Scene, Window};
 
-/// What each site exchanges messages with, beside the others.
-const NEEDED: [&str; 3] = ["topology-manager", "kube-apiserver", "nats-1"];
+/// The services that each site must reach, in addition to the other sites.
+const REQUIRED_SERVICES: [&str; 3] = ["topology-manager", "kube-apiserver", "nats-1"];
 
-/// What an earlier scenario, or something else, has left of the group.
+/// The group was unhealthy before the scenario, for example because of an earlier one.
 #[derive(Debug, thiserror::Error)]
-#[error("the group was not whole before: {source:#}")]
+#[error("the group was unhealthy before the scenario: {source:#}")]
 pub(crate) struct NotWhole {
     source: anyhow::Error,
 }
 
-/// Plays a scenario. An error says why it could not begin.
+/// Runs a scenario. An error means that the scenario could not start.
 pub(crate) async fn play(group: &ComposeGroup<'_>, scenario: &Scenario, folder: &Path) -> anyhow::Result<Outcome> {
     let not_whole = |source| NotWhole { source };
-    home(group, scenario).await.map_err(not_whole)?;
+    reset_group(group, scenario).await.map_err(not_whole)?;
     group.take_parted();
     let before = group.object.read().await?;
-    // A group that calls itself ready and takes no writes has failed, and a second try would hide that.
+    // A group that reports ready but accepts no writes has failed, and a retry would hide that.
     let clients = Clients::start(group, FIRST, folder).await.map_err(not_whole)?;
     clients.at_work().await.map_err(not_whole)?;
     let logins = SITES.into_iter().map(|site| Ok((site, group.login(site)?)));
@@ -53,9 +53,9 @@ pub(crate) async fn play(group: &ComposeGroup<'_>, scenario: &Scenario, folder: 
         .err()
         .and_then(anyhow::Error::downcast_ref::<NotReloaded>);
     scene.failures.extend(not_reloaded.map(ToString::to_string));
-    // Whatever has happened: nothing stays broken.
+    // Remove every fault, whatever the result.
     if let Err(error) = scene.heal_all().and_then(|()| nothing_left(group)) {
-        scene.failures.push(format!("the end of the faults: {error:#}"));
+        scene.failures.push(format!("removing the faults: {error:#}"));
     }
     if played.is_ok() {
         scene.await_promotion().await;
@@ -69,14 +69,14 @@ pub(crate) async fn play(group: &ComposeGroup<'_>, scenario: &Scenario, folder: 
         begun,
     };
     drop(scene);
-    // A group that cannot even be judged after what it went through has not kept its promises.
+    // A group that cannot be evaluated after the faults counts as a failure.
     let judged = end.judge((group, scenario, &before), clients, observer).await;
-    Ok(judged.unwrap_or_else(|error| Outcome::failed(scenario, format!("the group cannot be judged: {error:#}"))))
+    Ok(judged.unwrap_or_else(|error| Outcome::failed(scenario, format!("the group cannot be evaluated: {error:#}"))))
 }
 
-/// What is known of a scenario once its faults have ended.
+/// A scenario's state after its faults have ended.
 struct End {
-    /// Why nothing is shown, if so.
+    /// An error here makes the scenario inconclusive.
     played: anyhow::Result<()>,
     windows: Vec<Window>,
     runs: Vec<String>,
@@ -86,7 +86,7 @@ struct End {
 }
 
 impl End {
-    /// Waits until the group is whole again, and compares what clients were told with what it holds.
+    /// Waits for the group to recover, and compares its data with the acknowledged writes.
     async fn judge(
         mut self,
         (group, scenario, before): (&ComposeGroup<'_>, &Scenario, &Group),
@@ -99,7 +99,7 @@ impl End {
         let primary = after.status.active_site.as_ref().map_or(FIRST, |site| site.as_str());
         if let Err(error) = load::roll_back(group, primary).await {
             self.failures
-                .push(format!("{primary} does not end the load: {error:#}"));
+                .push(format!("cannot stop the load on {primary}: {error:#}"));
         }
         let judged = clients.judge(group, primary, whole.is_ok()).await?;
         let (parted, seen) = (group.take_parted(), observer.stop());
@@ -107,7 +107,7 @@ impl End {
         let excused = (was_promoted && scenario.may_lose()).then_some(&parted);
         let measured = Measured::of(&judged, self.begun, ended);
         let mut verdict = Verdict::new(&scenario.bounds, excused, &measured);
-        // A load has transactions of its own, which no client counts.
+        // A load runs transactions that no client records.
         if scenario.load == Load::None {
             verdict.broken_promises.extend(measured.overstated(&parted));
         }
@@ -115,7 +115,7 @@ impl End {
         verdict.compare_open(&seen.looks, open_at_once(scenario, before, &seen));
         match whole {
             Ok(took) => verdict.whole_again_s = Some(took.as_secs_f64()),
-            Err(error) => self.failures.push(format!("the group is not whole again: {error:#}")),
+            Err(error) => self.failures.push(format!("the group did not recover: {error:#}")),
         }
         verdict.broken_promises.extend(self.failures);
         verdict.runs = self.runs;
@@ -130,8 +130,8 @@ impl End {
     }
 }
 
-/// How long the servers of two sites may be open at once. A primary that is replaced before its lease has run out, since no site acknowledges its
-/// writes any more, is open until then. One that stood still is fenced when it wakes.
+/// Returns how long two servers may be writable at once. A primary that is replaced before its lease expires, because
+/// no site acknowledges its writes, stays writable until the expiry. A frozen primary is fenced when it resumes.
 fn open_at_once(scenario: &Scenario, before: &Group, seen: &Seen) -> Duration {
     let lease = before.spec.sidecar.lease_timeout.get();
     let is_fenced_later = scenario.wakes_a_server() || seen.has_promoted_before_the_lease(before);
@@ -141,20 +141,21 @@ fn open_at_once(scenario: &Scenario, before: &Group, seen: &Seen) -> Duration {
         .max(if is_fenced_later { lease } else { Duration::ZERO })
 }
 
-/// Whether another site was promoted in place of a lost one meanwhile.
+/// Whether an emergency failover promoted a site between the two snapshots.
 pub(crate) fn was_promoted(before: &Group, after: &Group) -> bool {
     let latest = |group: &Group| group.status.emergency.as_ref().map(|run| run.run_id);
     let outcome = |group: &Group| Some(group.status.emergency.as_ref()?.result.as_ref()?.outcome);
     latest(before) != latest(after) && outcome(after) == Some(EmergencyOutcome::Promoted)
 }
 
-/// Waits until every site follows, and brings the role to where scenarios begin.
-async fn home(group: &ComposeGroup<'_>, scenario: &Scenario) -> anyhow::Result<()> {
+/// Waits until all replicas replicate, and moves the primary to the site where scenarios start.
+async fn reset_group(group: &ComposeGroup<'_>, scenario: &Scenario) -> anyhow::Result<()> {
     start_servers(group)?;
     group.set_durability(scenario.durability).await?;
     group.all_follow(&SITES).await?;
     group.reconnect_caches().await?;
-    // Only the group of such scenarios has had wrong clocks. In any other, a record that is dated ahead is a fault to be seen.
+    // Only groups that run these scenarios have had skewed clocks. In any other group, a timestamp in the future is a
+    // bug that must stay visible.
     if scenario.needs_hardware() {
         group.correct_failover_time().await?;
     }
@@ -162,15 +163,15 @@ async fn home(group: &ComposeGroup<'_>, scenario: &Scenario) -> anyhow::Result<(
     if site.context("the group has no primary")?.as_str() != FIRST {
         let run = group.planned_failover(FIRST).await?;
         if run.phase != Phase::Succeeded {
-            bail!("the role does not come back to {FIRST}: {}", run.message);
+            bail!("the planned failover back to {FIRST} failed: {}", run.message);
         }
         group.all_follow(&SITES).await?;
     }
     Ok(())
 }
 
-/// Starts what is down, and waits until a site takes the clients' writes and all others follow it. Says how long that took since the last
-/// fault has ended.
+/// Starts stopped servers, and waits until one site accepts writes and all others replicate from it. Returns the time
+/// since the last fault ended.
 async fn whole_again(
     group: &ComposeGroup<'_>,
     clients: &Clients,
@@ -180,11 +181,11 @@ async fn whole_again(
     start_servers(group)?;
     let left = limit.saturating_sub(healed.elapsed());
     let whole = tokio::time::timeout(left, group.all_follow(&SITES)).await;
-    whole.with_context(|| format!("not every site follows after {limit:?}"))??;
+    whole.with_context(|| format!("not all replicas are replicating after {limit:?}"))??;
     clients.at_work().await?;
     let took = healed.elapsed();
     if took > limit {
-        bail!("it took {took:?}");
+        bail!("recovery took {took:?}");
     }
     Ok(took)
 }
@@ -200,12 +201,12 @@ fn start_servers(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
     docker(arguments).map(drop)
 }
 
-/// An error when a rule of ours is left in a site's network, or a site does not reach what it needs: the next scenario would be played with
-/// it.
+/// Fails if a fault's rule remains in a site's network or a site cannot reach a service that it needs. Either would
+/// affect the next scenario.
 pub(crate) fn nothing_left(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
     let container = |service: &str| Container::of(group.project, service);
     let sites: Vec<Container> = SITES.into_iter().map(container).collect::<Result<_, _>>()?;
-    let others: Vec<Container> = NEEDED.into_iter().map(container).collect::<Result<_, _>>()?;
+    let others: Vec<Container> = REQUIRED_SERVICES.into_iter().map(container).collect::<Result<_, _>>()?;
     for site in &sites {
         let left = fault::left(site)?;
         if !left.is_empty() {

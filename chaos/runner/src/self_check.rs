@@ -1,5 +1,5 @@
-//! Does the suite see a fault that is not what it says, and one that was left behind? Looked at on every group before anything is played on it:
-//! where it does not, whatever passes proves nothing. report: B76, B77, B78
+//! Checks that the suite detects a fault with the wrong effect and a fault that was not removed. This runs on every
+//! group before any scenario, because a pass would otherwise prove nothing. report: B76, B77, B78
 
 use anyhow::bail;
 
@@ -9,7 +9,7 @@ use crate::playground::ComposeGroup;
 use crate::scenario::Shape;
 use crate::scenario::object::Object;
 
-/// A link between two sites that take no writes.
+/// A partition between two replicas.
 const LINK: &str = "
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
@@ -23,13 +23,13 @@ spec:
   duration: 1s
 ";
 
-/// Cuts the link for a moment. Seen as it is, it has to be what it says; taken for a cut of one way, for one that is refused, or for no
-/// leftover, it must not.
+/// Briefly partitions the link. Verification must pass for the real shape and fail for the one-way and reset shapes,
+/// and the active partition must be reported as a leftover.
 pub(crate) async fn check(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
     let pods = group.pods().await?;
     let objects = Object::read_all(LINK)?;
     let [object] = objects.as_slice() else {
-        bail!("the link of the check is one object");
+        bail!("the self-check manifest must contain exactly one object");
     };
     let seen_as = |shape| fault::prepare(group.project, &pods, object, shape);
     let mut cut = seen_as(Shape::AsWritten)?;
@@ -39,18 +39,18 @@ pub(crate) async fn check(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
         mistaken.push((shape, seen_as(shape)?));
     }
     cut.begin()?;
-    let is_what_it_says = cut.prove();
+    let verification = cut.prove();
     let unseen = mistaken
         .iter_mut()
         .find_map(|(shape, look)| look.prove().is_ok().then_some(*shape));
     let leftover = nothing_left(group);
     cut.heal()?;
-    is_what_it_says?;
+    verification?;
     if let Some(shape) = unseen {
-        bail!("a link that is cut both ways is taken for one that is {shape}");
+        bail!("a two-way partition was wrongly verified as {shape}");
     }
     if leftover.is_ok() {
-        bail!("a link that is still cut is not seen as a leftover");
+        bail!("an active partition was not detected as a leftover");
     }
     nothing_left(group)
 }

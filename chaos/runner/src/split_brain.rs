@@ -1,27 +1,27 @@
-//! The split-brain experiment: a primary that only its clients reach, once without the write lease, once as groups are by default, and once
-//! with semi-synchronous durability. spec: SB-02, SB-04, SB-05
+//! The split-brain experiment: a primary that only its clients can reach, tested without the write lease, with the
+//! defaults, and with semi-synchronous durability. spec: SB-02, SB-04, SB-05
 
 use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context, bail};
+use bloodraven_tasks::Workspace;
 use bloodraven_types::annotation::EMERGENCY_WITHOUT_LEASE;
-use bloodraven_types::words::Durability;
-use bloodraven_xtask::Workspace;
+use bloodraven_types::enums::Durability;
 use serde_json::{Map, Value, json};
 
 use crate::outcome::{Outcome, Result, Verdict};
 use crate::playground::{ComposeGroup, Extras};
 use crate::report;
 use crate::scenario::{Bounds, SCENARIOS, Scenario};
-use crate::suite::{play_until_shown, report_folder, with_group};
+use crate::suite::{report_folder, run_with_retries, with_group};
 
-/// The scenario that all three play.
+/// The scenario that all three variants run.
 const SCENARIO: &str = "split-brain";
-/// Two writers for less than this many seconds would be no reproduction.
+/// The minimum overlap, in seconds, that counts as a reproduced split brain.
 const REPRODUCED_S: f64 = 5.0;
 
-/// One way to run a group. They are played in this order: a group whose lease was off is used for nothing afterwards.
+/// One group configuration. Order matters: a group cannot be reused after its lease was disabled.
 struct Variant {
     name: &'static str,
     durability: Durability,
@@ -46,7 +46,7 @@ const VARIANTS: [Variant; 3] = [
     },
 ];
 
-/// Plays the experiment, and compares.
+/// Runs the experiment and compares the variants.
 pub(crate) fn run(workspace: &Workspace, json: Option<&Path>) -> anyhow::Result<()> {
     let scenarios = Scenario::read_folder(&workspace.path(SCENARIOS))?;
     let scenario = scenarios.into_iter().find(|scenario| scenario.name == SCENARIO);
@@ -58,7 +58,7 @@ pub(crate) fn run(workspace: &Workspace, json: Option<&Path>) -> anyhow::Result<
         for variant in &VARIANTS {
             println!("\n== {}", variant.name);
             variant.prepare(&group).await?;
-            let outcome = play_until_shown(project, &variant.of(&scenario), true).await;
+            let outcome = run_with_retries(project, &variant.of(&scenario), true).await;
             println!("{}", outcome.table);
             outcomes.push(outcome);
         }
@@ -75,7 +75,8 @@ pub(crate) fn run(workspace: &Workspace, json: Option<&Path>) -> anyhow::Result<
 }
 
 impl Variant {
-    /// Switches the lease off, and waits until it is. Nothing switches it on again.
+    /// Disables the lease if this variant requires it, and waits for that to take effect. The lease is never
+    /// re-enabled.
     async fn prepare(&self, group: &ComposeGroup<'_>) -> anyhow::Result<()> {
         if self.with_lease {
             return Ok(());
@@ -85,7 +86,7 @@ impl Variant {
         group.lease_is_left().await
     }
 
-    /// The scenario, with what this way to run a group promises.
+    /// Returns the scenario with this variant's durability and bounds.
     fn of(&self, scenario: &Scenario) -> Scenario {
         let overlap = if self.with_lease {
             scenario.bounds.overlap
@@ -117,30 +118,30 @@ fn judge(outcomes: &[Outcome]) -> anyhow::Result<()> {
         let outcome = outcomes.iter().find(|outcome| outcome.name == name);
         outcome.and_then(|outcome| outcome.verdict.as_ref())
     };
-    let told = |is: fn(&Result) -> bool| -> Vec<String> {
+    let describe = |is: fn(&Result) -> bool| -> Vec<String> {
         let chosen = outcomes.iter().filter(|outcome| is(&outcome.result));
         chosen.map(ToString::to_string).collect()
     };
-    let failed = told(|result| matches!(result, Result::Failed(_)));
+    let failed = describe(|result| matches!(result, Result::Failed(_)));
     if !failed.is_empty() {
-        bail!("a promise was broken:\n{}", failed.join("\n"));
+        bail!("a guarantee was violated:\n{}", failed.join("\n"));
     }
-    let inconclusive = told(|result| matches!(result, Result::Inconclusive(_)));
+    let inconclusive = describe(|result| matches!(result, Result::Inconclusive(_)));
     if !inconclusive.is_empty() {
-        bail!("nothing is shown by:\n{}", inconclusive.join("\n"));
+        bail!("inconclusive:\n{}", inconclusive.join("\n"));
     }
-    // A primary that is neither fenced nor replaced overlaps with none.
+    // A primary that is never replaced cannot overlap with another, so the result would prove nothing.
     if let Some(outcome) = outcomes.iter().find(|outcome| outcome.servers.len() < 2) {
         bail!(
-            "{}: no other site took writes in place of the one that was cut off",
+            "{}: no other site accepted writes while the primary was partitioned",
             outcome.name
         );
     }
-    // Only the client that was restarted finds the other site by the Service, while the others hold the first one.
+    // Only the restarted client reaches the new primary through the Service; the others stay connected to the old one.
     let seen = verdict("lease_off").map_or(0.0, |verdict| verdict.service_overlap_s);
     if seen < REPRODUCED_S {
         bail!(
-            "without the lease two sites took writes of the Service's clients for {seen:.1} s only: the split brain was not reproduced"
+            "the split brain was not reproduced: without the lease, two sites accepted writes from the Service's clients for only {seen:.1} s"
         );
     }
     if verdict("lease_off").is_none_or(|verdict| verdict.gone + verdict.stolen == 0) {

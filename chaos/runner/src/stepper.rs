@@ -1,7 +1,7 @@
-//! Holds a run in one of its phases, which last milliseconds, so that a fault provably begins there.
+//! Holds a run in one phase, so that a fault provably starts there. Phases otherwise last only milliseconds.
 //!
-//! Only the status writer moves a run to its next phase. The suite lets it work for less time than one write of the record takes, stops it, and
-//! reads the record, until the record is in that phase.
+//! Only the status writer advances a run. The suite resumes the status writer for less time than one status write
+//! takes, pauses it, and reads the status, until the run is in the target phase.
 
 use std::time::{Duration, Instant};
 
@@ -13,20 +13,20 @@ use nix::unistd::Pid;
 
 use crate::playground::{Container, Project};
 
-/// How long the status writer works between two reads.
+/// How long the status writer runs between two reads.
 const SLICE: Duration = Duration::from_millis(2);
-/// How long it stands still at the least between two slices, in which the API server commits what was sent.
+/// The minimum pause between two slices, in which the API server commits any pending write.
 const PAUSE: Duration = Duration::from_millis(5);
-/// How long a write that was sent in the last slice is given to arrive, before the record counts as held.
+/// How long to wait for a write from the last slice before the run counts as held.
 const IN_FLIGHT: Duration = Duration::from_millis(100);
 
-/// A status writer that stands still, until this is dropped.
+/// Keeps the status writer paused until dropped.
 pub(crate) struct Stepper {
     status_writer: Pid,
 }
 
 impl Stepper {
-    /// Stops the project's status writer.
+    /// Pauses the project's status writer.
     pub(crate) fn stop(project: &Project) -> anyhow::Result<Self> {
         let pid = Container::of(project, "status-writer")?.pid;
         let stepper = Self {
@@ -36,7 +36,8 @@ impl Stepper {
         Ok(stepper)
     }
 
-    /// Lets it work in slices until the group is so, and gives the group as it is held then; none after `limit`.
+    /// Runs the status writer in slices until the group meets the condition, and returns the held group. Returns `None`
+    /// after `limit`.
     pub(crate) async fn until(
         &self,
         object: &GroupObject,
@@ -49,7 +50,7 @@ impl Stepper {
                 return Ok(None);
             }
             self.send(Signal::SIGCONT)?;
-            // The runtime's timer would make the slice twice as long, or more.
+            // The runtime's timer would at least double the length of the slice.
             std::thread::sleep(SLICE);
             self.send(Signal::SIGSTOP)?;
             tokio::time::sleep(PAUSE).await;
@@ -65,7 +66,7 @@ impl Stepper {
 
 impl Drop for Stepper {
     fn drop(&mut self) {
-        // The fault may have been its death.
+        // The fault may have killed the status writer.
         let _ = self.send(Signal::SIGCONT);
     }
 }

@@ -1,4 +1,4 @@
-//! Plays scenarios one after the other on one group, and reports them.
+//! Runs the selected scenarios and writes the report.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,8 +8,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Context, anyhow, bail};
-use bloodraven_xtask::cli::{Chaos, Driver};
-use bloodraven_xtask::{Workspace, commit_number};
+use bloodraven_tasks::cli::{Chaos, Driver};
+use bloodraven_tasks::{Workspace, commit_number};
 use tokio::sync::RwLock;
 
 use crate::outcome::{Outcome, Result};
@@ -18,18 +18,20 @@ use crate::playground::{ComposeGroup, Extras, Project, with_project};
 use crate::scenario::{SCENARIOS, Scenario};
 use crate::{cluster, report, self_check};
 
-/// Services of the compose file that the suite has its own in place of.
-const WITHOUT: [&str; 1] = ["client"];
-/// What a disk of a container's own is made with.
+/// Compose services that the suite replaces with its own.
+const REPLACED_SERVICES: [&str; 1] = ["client"];
+/// The device needed to give a container its own disk.
 const LOOP_DEVICES: &str = "/dev/loop-control";
-/// How many of all scenarios may show nothing before the suite counts as failed. Of a part none may, but what this machine cannot play.
-const INCONCLUSIVE: usize = 2;
-/// How often a scenario is played that shows nothing. On a busy machine one run in ten is held a phase too late. A failure is never played again.
-const TRIES: usize = 4;
+/// The number of inconclusive scenarios tolerated in a full run. A partial run tolerates only those that this machine
+/// cannot run.
+const MAX_INCONCLUSIVE: usize = 2;
+/// The maximum number of attempts for an inconclusive scenario. On a busy machine one run in ten is held a phase too
+/// late. A failure is never retried.
+const MAX_ATTEMPTS: usize = 4;
 
-/// Plays what is asked for.
+/// Runs the scenarios that `options` selects.
 pub(crate) fn run(workspace: &Workspace, options: &Chaos) -> anyhow::Result<()> {
-    let scenarios = chosen(workspace, options)?;
+    let scenarios = select_scenarios(workspace, options)?;
     if options.list {
         for scenario in &scenarios {
             println!("{:<52} {}", scenario.name, scenario.breaks());
@@ -39,7 +41,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Chaos) -> anyhow::Result<()> 
     let began = Instant::now();
     if options.driver == Driver::Kubernetes {
         let outcomes = cluster::play_all(&scenarios, &options.namespace)?;
-        return finish(workspace, options, began, &outcomes, may_show_nothing(options.all, 0));
+        return finish(workspace, options, began, &outcomes, inconclusive_limit(options.all, 0));
     }
     let (special, plain): (Vec<_>, Vec<_>) = scenarios.into_iter().partition(Scenario::needs_hardware);
     let (special, left_out) = if Path::new(LOOP_DEVICES).exists() {
@@ -50,40 +52,41 @@ pub(crate) fn run(workspace: &Workspace, options: &Chaos) -> anyhow::Result<()> 
     let why = || format!("it needs loop devices, and this machine has no {LOOP_DEVICES}");
     let left_out = left_out.iter().map(|scenario| Outcome::inconclusive(scenario, why()));
     let mut outcomes: Vec<Outcome> = left_out.collect();
-    let may_show_nothing = may_show_nothing(options.all, outcomes.len());
+    let inconclusive_limit = inconclusive_limit(options.all, outcomes.len());
     let mut stopped = None;
     for (hardware, scenarios) in [(false, plain), (true, special)] {
         let extras = Extras {
             hardware,
             ..Extras::default()
         };
-        let (played, ended) = side_by_side(workspace, &extras, &scenarios, options.jobs.into());
+        let (played, ended) = run_in_parallel(workspace, &extras, &scenarios, options.jobs.into());
         outcomes.extend(played);
         if let Err(error) = ended {
             stopped = Some(error);
             break;
         }
     }
-    // What was played is reported, whatever has kept the rest from it.
-    let finished = finish(workspace, options, began, &outcomes, may_show_nothing);
+    // Report the completed scenarios even if an error prevented the rest from running.
+    let finished = finish(workspace, options, began, &outcomes, inconclusive_limit);
     stopped.map_or(finished, Err)
 }
 
-/// How many scenarios may be inconclusive: of a part only those that this machine cannot play, and of all a fixed few of any kind.
-const fn may_show_nothing(all: bool, unplayable: usize) -> usize {
-    if all { INCONCLUSIVE } else { unplayable }
+/// Returns how many scenarios may be inconclusive: a fixed number in a full run, otherwise only those that this machine
+/// cannot run.
+const fn inconclusive_limit(all: bool, unplayable: usize) -> usize {
+    if all { MAX_INCONCLUSIVE } else { unplayable }
 }
 
-/// Plays them on `jobs` groups at once; each takes the next that has not begun. Outcomes come in the order of the scenarios, also when
-/// something keeps the rest from being played.
-fn side_by_side(
+/// Runs the scenarios on `jobs` groups in parallel, each taking the next pending one. Outcomes are returned in scenario
+/// order, even if an error prevents the rest from running.
+fn run_in_parallel(
     workspace: &Workspace,
     extras: &Extras,
     scenarios: &[Scenario],
     jobs: usize,
 ) -> (Vec<Outcome>, anyhow::Result<()>) {
     let (next, outcomes) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
-    // A scenario that keeps the machine busy would break the bounds of the others, and waits for them.
+    // A scenario that saturates the machine would make the others violate their bounds, so it runs alone.
     let machine = RwLock::new(());
     let order = playing_order(scenarios);
     let play = || {
@@ -101,7 +104,7 @@ fn side_by_side(
                 };
                 let breaks = scenario.breaks();
                 println!("\n[{}/{}] {}: {breaks}", begun + 1, scenarios.len(), scenario.name);
-                let outcome = play_until_shown(project, scenario, was_whole).await;
+                let outcome = run_with_retries(project, scenario, was_whole).await;
                 was_whole = outcome.has_passed();
                 let mut outcomes = outcomes.lock().unwrap_or_else(PoisonError::into_inner);
                 outcomes.insert(number, outcome);
@@ -118,8 +121,8 @@ fn side_by_side(
     (outcomes.into_values().collect(), ended)
 }
 
-/// The scenarios with their positions, in the order in which groups wait least for each other: long faults first, and last what needs the
-/// machine alone.
+/// Returns the scenarios with their indexes, ordered to minimize idle time: long faults first, and scenarios that need
+/// the whole machine last.
 fn playing_order(scenarios: &[Scenario]) -> Vec<(usize, &Scenario)> {
     let mut order: Vec<(usize, &Scenario)> = scenarios.iter().enumerate().collect();
     order.sort_by_key(|(_, scenario)| {
@@ -131,21 +134,21 @@ fn playing_order(scenarios: &[Scenario]) -> Vec<(usize, &Scenario)> {
     order
 }
 
-/// Writes the report, and says how all of it went.
+/// Writes the report and prints the summary.
 fn finish(
     workspace: &Workspace,
     options: &Chaos,
     began: Instant,
     outcomes: &[Outcome],
-    may_show_nothing: usize,
+    inconclusive_limit: usize,
 ) -> anyhow::Result<()> {
     let folder = options.report.clone().unwrap_or_else(|| report_folder(workspace));
     let page = report::write(&folder, outcomes, began.elapsed())?;
     println!("\n{} s; {}", began.elapsed().as_secs(), page.display());
-    conclude(outcomes, &page, may_show_nothing)
+    conclude(outcomes, &page, inconclusive_limit)
 }
 
-fn chosen(workspace: &Workspace, options: &Chaos) -> anyhow::Result<Vec<Scenario>> {
+fn select_scenarios(workspace: &Workspace, options: &Chaos) -> anyhow::Result<Vec<Scenario>> {
     let read = if options.matrix {
         Scenario::read_matrix
     } else {
@@ -156,7 +159,7 @@ fn chosen(workspace: &Workspace, options: &Chaos) -> anyhow::Result<Vec<Scenario
         scenarios.retain(|scenario| options.only.iter().any(|name| scenario.name.contains(name)));
         if scenarios.is_empty() {
             bail!(
-                "no scenario has {} in its name: `cargo xtask chaos --all --list` names them",
+                "no scenario has {} in its name; list them with `cargo xtask chaos --all --list`",
                 options.only.join(" or ")
             );
         }
@@ -165,7 +168,7 @@ fn chosen(workspace: &Workspace, options: &Chaos) -> anyhow::Result<Vec<Scenario
     let of_commit = || commit_number(workspace.root()).unwrap_or_default() % Chaos::PARTS + 1;
     let part = options.part.unwrap_or_else(of_commit);
     scenarios.retain(|scenario| options.all || !scenario.is_long());
-    // Neighbours are alike: a part takes one here and there.
+    // Adjacent scenarios are similar, so a part takes every nth one.
     let numbered = scenarios.into_iter().zip(0_u64..);
     Ok(numbered
         .filter(|(_, number)| options.all || number % Chaos::PARTS + 1 == part)
@@ -173,23 +176,23 @@ fn chosen(workspace: &Workspace, options: &Chaos) -> anyhow::Result<Vec<Scenario
         .collect())
 }
 
-/// Beside the programs that cargo builds.
+/// Returns the report directory, which is next to cargo's build output.
 pub(crate) fn report_folder(workspace: &Workspace) -> PathBuf {
     workspace.programs().with_file_name("chaos")
 }
 
-/// Plays one, and again while nothing is shown.
-pub(crate) async fn play_until_shown(project: &Project, scenario: &Scenario, was_whole: bool) -> Outcome {
-    let mut outcome = play_or_tell(project, scenario, was_whole).await;
-    // A moment that was missed, or a machine that was busy with something else.
-    for _ in 1..TRIES {
+/// Runs a scenario and retries while the result is inconclusive.
+pub(crate) async fn run_with_retries(project: &Project, scenario: &Scenario, was_whole: bool) -> Outcome {
+    let mut outcome = run_once(project, scenario, was_whole).await;
+    // The fault may have missed its phase, or the machine may have been busy.
+    for _ in 1..MAX_ATTEMPTS {
         let Result::Inconclusive(why) = &outcome.result else {
             break;
         };
-        println!("once more, since nothing is shown: {why}");
+        println!("inconclusive, retrying: {why}");
         outcome.earlier_tries.push(why.clone());
         let first = outcome;
-        outcome = play_or_tell(project, scenario, first.is_whole_again()).await;
+        outcome = run_once(project, scenario, first.is_whole_again()).await;
         outcome.took_s += first.took_s;
         outcome.earlier_tries = first.earlier_tries;
     }
@@ -197,19 +200,20 @@ pub(crate) async fn play_until_shown(project: &Project, scenario: &Scenario, was
     outcome
 }
 
-/// Plays one. A group that another one has left in pieces is no reason to show nothing of it; one that was whole has no excuse.
-pub(crate) async fn play_or_tell(project: &Project, scenario: &Scenario, was_whole: bool) -> Outcome {
+/// Runs a scenario once, recreating the group first if it is unhealthy. The scenario fails if the group became
+/// unhealthy although the previous scenario left it healthy.
+pub(crate) async fn run_once(project: &Project, scenario: &Scenario, was_whole: bool) -> Outcome {
     let began = Instant::now();
     let played = match play_one(project, scenario).await {
         Err(error) if error.is::<NotWhole>() => {
-            println!("the group is made anew: {error:#}");
-            let again = match project.down().and_then(|()| project.up(&WITHOUT)) {
+            println!("recreating the group: {error:#}");
+            let again = match project.down().and_then(|()| project.up(&REPLACED_SERVICES)) {
                 Ok(()) => play_one(project, scenario).await,
                 Err(error) => Err(error),
             };
             again.map(|mut outcome| {
                 if was_whole {
-                    outcome.fail(format!("before it: {error:#}"));
+                    outcome.fail(format!("before the scenario: {error:#}"));
                 }
                 outcome
             })
@@ -226,13 +230,13 @@ pub(crate) async fn play_or_tell(project: &Project, scenario: &Scenario, was_who
 async fn play_one(project: &Project, scenario: &Scenario) -> anyhow::Result<Outcome> {
     let group = ComposeGroup::open(project).await?;
     let folder = project.folder().join("record");
-    std::fs::create_dir_all(&folder).with_context(|| format!("making {}", folder.display()))?;
+    std::fs::create_dir_all(&folder).with_context(|| format!("creating {}", folder.display()))?;
     let played = play(&group, scenario, &folder).await;
     std::fs::remove_dir_all(&folder).with_context(|| format!("removing {}", folder.display()))?;
     played
 }
 
-/// Starts a group of its own, works with it, and ends it however that went.
+/// Starts a dedicated group, runs `work` on it, and removes the group whatever the result.
 pub(crate) fn with_group<T>(
     workspace: &Workspace,
     extras: &Extras,
@@ -243,17 +247,17 @@ pub(crate) fn with_group<T>(
         ..extras.clone()
     };
     with_project(workspace, &extras, async |project| {
-        project.up(&WITHOUT)?;
+        project.up(&REPLACED_SERVICES)?;
         let group = ComposeGroup::open(project).await?;
         group.ready().await?;
         self_check::check(&group)
             .await
-            .context("the suite cannot judge on this machine")?;
+            .context("the suite's self-check failed on this machine")?;
         work(project).await
     })
 }
 
-/// Says how all of it went, and where the pictures are; an error when a bound was broken.
+/// Prints the summary with links to the charts. Fails if a bound was violated or too many scenarios were inconclusive.
 fn conclude(outcomes: &[Outcome], page: &Path, inconclusive_at_most: usize) -> anyhow::Result<()> {
     let count = |is: fn(&Result) -> bool| outcomes.iter().filter(|outcome| is(&outcome.result)).count();
     let failed = count(|result| matches!(result, Result::Failed(_)));
@@ -268,7 +272,7 @@ fn conclude(outcomes: &[Outcome], page: &Path, inconclusive_at_most: usize) -> a
     let passed = outcomes.len() - failed - inconclusive;
     println!("\n{passed} passed, {failed} failed, {inconclusive} skipped");
     if failed > 0 || inconclusive > inconclusive_at_most {
-        bail!("{failed} scenarios broke a bound, and {inconclusive} showed nothing");
+        bail!("{failed} scenarios violated a bound, and {inconclusive} were inconclusive");
     }
     Ok(())
 }
@@ -277,25 +281,26 @@ fn conclude(outcomes: &[Outcome], page: &Path, inconclusive_at_most: usize) -> a
 mod tests {
     use std::path::Path;
 
-    use super::{conclude, may_show_nothing, playing_order};
+    use super::{conclude, inconclusive_limit, playing_order};
     use crate::outcome::Outcome;
     use crate::scenario::{SCENARIOS, Scenario};
 
-    /// A scenario that was asked for by name and showed nothing fails the suite; of all scenarios two may, and not three. report: B76
+    /// An inconclusive scenario that was requested by name fails the suite. A full run tolerates two, but not three.
+    /// report: B76
     #[test]
     fn inconclusive_scenarios_are_no_success() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let scenarios = Scenario::read_folder(&root.join(SCENARIOS)).unwrap();
         let succeeds = |count: usize, all: bool| {
             let outcomes = vec![Outcome::inconclusive(&scenarios[0], "no Chaos Mesh".to_owned()); count];
-            conclude(&outcomes, Path::new("index.html"), may_show_nothing(all, 0)).is_ok()
+            conclude(&outcomes, Path::new("index.html"), inconclusive_limit(all, 0)).is_ok()
         };
         assert!(!succeeds(1, false));
         assert!(succeeds(2, true));
         assert!(!succeeds(3, true));
     }
 
-    /// The two long scenarios begin first wherever they stand, and a busy machine comes last.
+    /// The two long scenarios run first regardless of input order, and the one that saturates the machine runs last.
     #[test]
     fn long_faults_begin_first() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");

@@ -1,21 +1,21 @@
-//! `cargo xtask chaos upgrade`: a group of an earlier release becomes one of this release, pod by pod, while clients write.
+//! `cargo xtask chaos upgrade`: upgrades a group from an earlier release, pod by pod, while clients write.
 
 use std::time::Instant;
 
 use anyhow::{Context, bail};
-use bloodraven_types::words::{Durability, Phase};
-use bloodraven_xtask::Workspace;
+use bloodraven_tasks::Workspace;
+use bloodraven_types::enums::{Durability, Phase};
 
 use crate::clients::CANDIDATES;
 use crate::playground::{ComposeGroup, Extras};
 use crate::report;
 use crate::scenario::{SCENARIOS, Scenario};
-use crate::suite::{play_or_tell, report_folder, with_group};
+use crate::suite::{report_folder, run_once, with_group};
 
 /// Restarts every pod, as an upgrade does.
 const SCENARIO: &str = "rolling-restart";
 
-/// Plays it.
+/// Runs the upgrade, with planned failovers before and after.
 pub(crate) fn run(workspace: &Workspace, from: &str, to: &str) -> anyhow::Result<()> {
     let scenarios = Scenario::read_folder(&workspace.path(SCENARIOS))?;
     let scenario = scenarios.into_iter().find(|scenario| scenario.name == SCENARIO);
@@ -28,14 +28,14 @@ pub(crate) fn run(workspace: &Workspace, from: &str, to: &str) -> anyhow::Result
     let began = Instant::now();
     let outcome = with_group(workspace, &extras, async |project| {
         let group = ComposeGroup::open(project).await?;
-        println!("\n== programs of {from}");
-        there_and_back(&group).await?;
+        println!("\n== running {from}");
+        fail_over_and_back(&group).await?;
         println!("\n== from {from} to {to}");
-        // Once: a second play would find the programs upgraded.
-        let outcome = play_or_tell(project, &scenario, true).await;
+        // No retry: a second attempt would start from upgraded binaries.
+        let outcome = run_once(project, &scenario, true).await;
         println!("{outcome}");
-        println!("\n== programs of {to}");
-        there_and_back(&group).await?;
+        println!("\n== running {to}");
+        fail_over_and_back(&group).await?;
         Ok(outcome)
     })?;
     let has_passed = outcome.has_passed();
@@ -47,8 +47,8 @@ pub(crate) fn run(workspace: &Workspace, from: &str, to: &str) -> anyhow::Result
     Ok(())
 }
 
-/// Moves the role to the other candidate and back.
-async fn there_and_back(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
+/// Fails over to the other candidate and back.
+async fn fail_over_and_back(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
     group.set_durability(Durability::Async).await?;
     let now = group.object.read().await?.status.active_site;
     let now = now.context("the group has no primary")?;

@@ -1,5 +1,5 @@
-//! Which sites' servers would take writes, asked all the time. With `SemiSync` no client's record says it: a former primary that no program has
-//! fenced gets no acknowledgement once its followers have turned to another one.
+//! Continuously probes which servers are writable. With `SemiSync` the clients' records cannot show this: an unfenced
+//! former primary acknowledges no writes once its replicas have switched to another source.
 //!
 //! ```text
 //! each site: one session, by the way of the site's own clients ─► looks ─► stretches without a gap ─► were two open at once?
@@ -14,23 +14,24 @@ use mysql_async::{Conn, Opts};
 
 use crate::observer::now;
 
-/// Pause between two looks at a site.
-const INTERVAL: Duration = Duration::from_millis(250);
-/// How long an answer may take, with a new session where one is needed.
-const ANSWER: Duration = Duration::from_secs(1);
-/// Looks that are further apart say nothing of the time between them: the role may have gone away and come back. That takes two runs.
-const APART: SignedDuration = SignedDuration::from_secs(1);
+/// The interval between probes of a site.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// The timeout for a probe, including any reconnect.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Probes further apart than this prove nothing about the time between them: the primary may have moved away and back,
+/// which takes two runs.
+const MAX_PROBE_GAP: SignedDuration = SignedDuration::from_secs(1);
 /// Whether an application could write.
-const QUESTION: &str = "SELECT @@GLOBAL.read_only = 0 AND @@GLOBAL.offline_mode = 0";
+const WRITABLE_QUERY: &str = "SELECT @@GLOBAL.read_only = 0 AND @@GLOBAL.offline_mode = 0";
 
-/// One look at a site's server.
+/// One probe of a site's server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Look {
-    /// When it was asked.
+    /// When the probe was sent.
     sent: Timestamp,
-    /// When it had answered, or the look was given up.
+    /// When the server responded or the probe timed out.
     received: Timestamp,
-    /// Whether it would take writes; none without an answer.
+    /// Whether the server was writable; `None` if it did not respond.
     answer: Option<bool>,
 }
 
@@ -40,10 +41,10 @@ impl Look {
     }
 }
 
-/// The looks at each site, in the order of time.
+/// Each site's probes in chronological order.
 pub(crate) type Looks = BTreeMap<&'static str, Vec<Look>>;
 
-/// A time in which the servers of two sites would have taken writes.
+/// An interval in which two sites' servers were writable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AtOnce {
     pub(crate) sites: [&'static str; 2],
@@ -52,21 +53,21 @@ pub(crate) struct AtOnce {
 }
 
 impl AtOnce {
-    /// For how long, at least.
+    /// Returns a lower bound on the duration.
     pub(crate) fn lasted(&self) -> SignedDuration {
         self.to.duration_since(self.from)
     }
 }
 
-/// Looks at a server until it is stopped.
+/// Probes a server until stopped.
 pub(crate) async fn watch(login: Opts, note: impl Fn(Look)) {
-    // A step of the machine's clock must not put two looks into another order.
+    // A step of the machine's clock must not reorder probes.
     let (began, anchor) = (Instant::now(), now());
     let moment = || anchor.saturating_add(began.elapsed()).unwrap_or(anchor);
     let mut session = None;
     loop {
         let sent = moment();
-        let answer = tokio::time::timeout(ANSWER, ask(&mut session, &login)).await;
+        let answer = tokio::time::timeout(PROBE_TIMEOUT, ask(&mut session, &login)).await;
         let answer = answer.ok().and_then(Result::ok);
         if answer.is_none() {
             session = None;
@@ -76,7 +77,7 @@ pub(crate) async fn watch(login: Opts, note: impl Fn(Look)) {
             received: moment(),
             answer,
         });
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(PROBE_INTERVAL).await;
     }
 }
 
@@ -85,28 +86,30 @@ async fn ask(session: &mut Option<Conn>, login: &Opts) -> Result<bool, mysql_asy
         Some(session) => session,
         None => session.insert(Conn::new(login.clone()).await?),
     };
-    Ok(session.query_first(QUESTION).await?.unwrap_or(false))
+    Ok(session.query_first(WRITABLE_QUERY).await?.unwrap_or(false))
 }
 
-/// Looks in a row that all found the server open, and none too late to know what was between them.
+/// Returns the sequences of consecutive probes that found the server writable and are close enough to rule out a change
+/// between them.
 fn stretches(looks: &[Look]) -> impl Iterator<Item = &[Look]> {
-    let goes_on =
-        |one: &Look, next: &Look| one.is_open() && next.is_open() && next.received.duration_since(one.sent) <= APART;
+    let goes_on = |one: &Look, next: &Look| {
+        one.is_open() && next.is_open() && next.received.duration_since(one.sent) <= MAX_PROBE_GAP
+    };
     let rows = looks.chunk_by(goes_on);
     rows.filter(|row| row.iter().all(Look::is_open))
 }
 
-/// Whether the site's server has ever answered.
+/// Whether the site's server has ever responded.
 pub(crate) fn has_answered(looks: &[Look]) -> bool {
     looks.iter().any(|look| look.answer.is_some())
 }
 
-/// When a site's server would have taken writes.
+/// Returns the intervals in which a site's server was writable.
 pub(crate) fn open(looks: &[Look]) -> impl Iterator<Item = (Timestamp, Timestamp)> {
     stretches(looks).filter_map(|row| Some((row.first()?.sent, row.last()?.received)))
 }
 
-/// Every time in which two sites would certainly have taken writes at once.
+/// Returns every interval in which two sites were certainly writable at once.
 pub(crate) fn at_once(looks: &Looks) -> Vec<AtOnce> {
     let mut found = Vec::new();
     for (index, (one, of_one)) in looks.iter().enumerate() {
@@ -125,7 +128,7 @@ pub(crate) fn at_once(looks: &Looks) -> Vec<AtOnce> {
     found
 }
 
-/// From the first to the last look at one server that the other one was open before and after.
+/// Returns the span of one server's probes that fall between two writable probes of the other server.
 fn together(one: &[Look], other: &[Look]) -> Option<(Timestamp, Timestamp)> {
     let within = |look: &&Look, row: &[Look]| {
         let was_open = row.first().is_some_and(|first| first.received < look.sent);
@@ -151,7 +154,7 @@ mod tests {
         Timestamp::UNIX_EPOCH + SignedDuration::from_millis(milliseconds)
     }
 
-    /// Looks that take 10 ms each, at these moments.
+    /// Builds probes at these times, each taking 10 ms.
     fn looks(moments: &[(i64, bool)]) -> Vec<Look> {
         let look = |(sent, is_open): &(i64, bool)| Look {
             sent: at(*sent),
@@ -166,16 +169,17 @@ mod tests {
         at_once(&looks).iter().map(|found| found.lasted().as_millis()).max()
     }
 
-    /// Two sites were open at once when one was so before and after a look that found the other one open. spec: X-LEASE-01. report: B22
+    /// Two sites were writable at once if one was writable both before and after a probe that found the other writable.
+    /// spec: X-LEASE-01. report: B22
     #[test]
     fn two_open_sites_are_seen() {
         let iad = [(0, true), (250, true), (500, true), (750, false)];
         assert_eq!(longest(&iad, &[(100, false), (350, true), (600, true)]), Some(160));
-        // The role went from one to the other between two looks.
+        // The primary moved between two probes.
         assert_eq!(longest(&iad, &[(350, false), (600, true), (850, true)]), None);
     }
 
-    /// What was not looked at proves nothing: a look that failed, or a long time between two.
+    /// A failed probe, or a long gap between probes, proves nothing.
     #[test]
     fn a_gap_proves_nothing() {
         let pdx = [(300, true), (550, true)];

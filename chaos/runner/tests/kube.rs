@@ -1,4 +1,4 @@
-//! The scenarios as Chaos Mesh sees them: an API server with its definitions takes every object, and knows every field.
+//! Checks that an API server with the Chaos Mesh CRDs accepts every scenario object and knows every field.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
@@ -6,10 +6,10 @@ use std::process::Command;
 
 use bloodraven_lab::{Lab, LabOptions, kubectl};
 
-/// Names the folder with the definitions, which come with the chart of Chaos Mesh.
+/// The environment variable that names the directory of CRDs from the Chaos Mesh chart.
 const DEFINITIONS: &str = "BLOODRAVEN_CHAOS_MESH";
 
-/// Every object of the catalogue fits Chaos Mesh's own definitions. report: B77
+/// Every object in the catalogue is valid under the Chaos Mesh CRDs. report: B77
 #[tokio::test]
 #[ignore = "needs the definitions of Chaos Mesh, in the folder that BLOODRAVEN_CHAOS_MESH names"]
 async fn chaos_mesh_takes_every_object() {

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: bloodraven
-description: Moves the MySQL primary role between sites without two writers. The controllers and, if you like, their NATS servers.
+description: MySQL failover between sites without split brain. Installs the Bloodraven controllers and, optionally, their NATS servers.
 type: application
 version: 0.1.0
 appVersion: "0.1.0"

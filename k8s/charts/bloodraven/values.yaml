@@ -1,29 +1,29 @@
-# Every value with its default. `helm upgrade --install` refuses a value that is not here or has another type (values.schema.json).
+# All values and their defaults. `helm upgrade --install` rejects unknown values and wrong types (values.schema.json).
 
-# One image has all programs, each at /usr/bin/<its name>.
+# One image contains all binaries, each at /usr/bin/<name>.
 image:
   repository: bloodraven
   # Default: the chart's appVersion.
   tag: ""
-  # sha256:…; counts more than the tag.
+  # sha256:…; takes precedence over the tag.
   digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# The namespace whose groups are looked after. Default: the release's own.
+# Namespace of the groups to manage. Default: the release namespace.
 groupsNamespace: ""
-# Looks after the groups of every namespace, by ClusterRoles in place of Roles. A user who may edit a group can then send the controllers'
-# MySQL account to any host: see "Who is trusted with what" in k8s/README.md.
+# Manage groups in all namespaces, using ClusterRoles instead of Roles. Anyone who can edit a group can then send the controllers'
+# MySQL account to any host: see k8s/docs/security.md.
 allNamespaces: false
 
 crds:
-  # Installs and upgrades the definition of MysqlFailoverGroup. It stays when the release is uninstalled, and your groups with it.
-  # One that another release or `kubectl apply` has made is left alone.
+  # Install and upgrade the MysqlFailoverGroup CRD. Uninstalling the release keeps the CRD and your groups. A CRD
+  # created by another release or by `kubectl apply` is not modified.
   install: true
-  # Says what follows to a user who deletes a group or the definition (Kubernetes 1.30 or later). It comes with the definition, and needs the right to
-  # make a ValidatingAdmissionPolicy.
+  # Warn about the consequences when someone deletes a group or the CRD (Kubernetes 1.30 or later). Installed together
+  # with the CRD; requires permission to create a ValidatingAdmissionPolicy.
   deletionWarnings: true
-  # The DNSEndpoint of external-dns too. external-dns usually brings it itself.
+  # Also install the DNSEndpoint CRD. external-dns usually installs it itself.
   dnsEndpoint: false
 
 replicas: 2
@@ -34,7 +34,7 @@ resources:
   limits:
     memory: 256Mi
 
-# Keeps the replicas of one program on different nodes: `preferred`, `required` or `none`.
+# Spread each controller's pods across nodes: `preferred`, `required` or `none`.
 antiAffinity: preferred
 nodeSelector: {}
 tolerations: []
@@ -42,10 +42,11 @@ priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
 
-# Any key of the programs' configuration but passwords, such as `leader.lease-duration: 10s`. `bloodraven-fencer --print-config` shows them all.
+# Configuration keys for all controllers, such as `leader.lease-duration: 10s`. Passwords are not allowed here.
+# `bloodraven-fencer --print-config` lists all keys.
 settings: {}
 
-# One program's own keys, resources and replicas, by its name without `bloodraven-`. For instance:
+# Per-controller settings, resources and replicas, keyed by name without the `bloodraven-` prefix. For example:
 #   topology-manager:
 #     settings:
 #       log.filter: info,bloodraven_topology_manager=debug
@@ -54,74 +55,84 @@ settings: {}
 #         memory: 512Mi
 programs: {}
 
-# Accounts on the MySQL servers of all groups.
+# MySQL accounts used on the servers of all groups.
 mysql:
   user: bloodraven
   replicationUser: replication
-  # A Secret with the keys `password` and `replication-password`. Default: the chart makes one named <release>-mysql with random passwords,
-  # and keeps it when the release is uninstalled, since the servers still have them.
+  # Secret with the keys `password` and `replication-password`. Default: the chart creates <release>-mysql with random
+  # passwords, and keeps it on uninstall because the servers still use them.
   existingSecret: ""
-  # Where the programs may connect to when a group's spec says so: names, patterns, addresses and networks, or "*" for every host. Default:
-  # the Services of the groups' namespace, or of all of them with allNamespaces. A list here stands in place of these.
+  # Hosts in a group's spec that the controllers may connect to: names, patterns, addresses and networks, or "*" for any
+  # host. Default: the Services in the groups' namespace, or in all namespaces with allNamespaces. A list here replaces
+  # the default.
   allowedHosts: []
-  # Further ones beside those: servers and caches elsewhere, and the name servers of spec.dns.rfc2136.
+  # Hosts to allow in addition: external MySQL servers and caches, and the name servers in spec.dns.rfc2136.
   moreAllowedHosts: []
   tls:
     # disabled, required, verify-ca or verify-identity.
     mode: verify-identity
-    # A Secret with `ca.crt`, the authority of the servers' certificates. Default: an authority that the chart makes and that
-    # the chart mysql-group signs with.
+    # Secret with `ca.crt`, the CA of the server certificates. Default: a CA that this chart creates and the mysql-group
+    # chart signs with.
     caSecret: ""
-    # A Secret with `tls.crt` and `tls.key`, which the programs show to servers whose account `user` has REQUIRE X509
-    # (`mysql.tls.cert-file` and `key-file` of their configuration).
+    # Secret with `tls.crt` and `tls.key`: the controllers' client certificate, needed if the account `user` has REQUIRE
+    # X509. Sets the configuration keys `mysql.tls.cert-file` and `key-file`.
     clientSecret: ""
-  # How a follower checks the source that it is pointed at (`mysql.replication-tls` of the programs' configuration). The paths are those on the
-  # hosts of the MySQL servers.
+  # How a replica verifies its source (configuration section `mysql.replication-tls`). The paths are on the MySQL hosts.
   replicationTls:
-    # As tls.mode. Default: the same as there; `required` with tls.caSecret and without caFile, since a follower cannot check anything then.
+    # Same values as tls.mode. Default: tls.mode, or `required` if tls.caSecret is set without caFile, because a replica
+    # then has no CA to verify against.
     mode: ""
-    # Where the servers have the authority of each other's certificates, such as /etc/mysql/ca.pem. Default: where the chart mysql-group puts it.
+    # Path of the CA certificate on the servers, such as /etc/mysql/ca.pem. Default: the path that the mysql-group chart
+    # uses.
     caFile: ""
-    # A certificate and its key, where the account `replicationUser` has REQUIRE X509.
+    # Client certificate and key, needed if the account `replicationUser` has REQUIRE X509.
     certFile: ""
     keyFile: ""
 
-# By which controllers and sidecars know each other, and the authority of the MySQL servers of the chart mysql-group.
+# Certificates for mutual TLS between controllers and sidecars, and the CA for the mysql-group chart's MySQL servers.
 certificates:
-  # Lets cert-manager make and renew them. Without it Helm makes them once, for ten years, and keeps them. An authority that Helm has made stays when
-  # this is set later on, since servers and controllers know it: cert-manager signs by it, and does not renew it.
+  # Issue and renew the certificates with cert-manager. Otherwise Helm creates them once, valid for ten years, and keeps
+  # them. If you enable this later, a CA that Helm created is kept because servers and controllers trust it:
+  # cert-manager signs with that CA but does not renew it.
   certManager: false
-  # A Secret with `tls.crt`, `tls.key` and `ca.crt`; the certificate carries the name controller.bloodraven. Default: made.
+  # Secret with `tls.crt`, `tls.key` and `ca.crt`. The certificate must be issued for controller.bloodraven. Default:
+  # generated.
   existingSecret: ""
 
-# The rights of the dragonfly promoter and the publisher to read Secrets: by name, and none by default.
+# Names of the Secrets that the dragonfly promoter and the publisher may read. Default: none.
 readableSecrets:
-  # Those that groups name in spec.dragonfly.auth. The chart mysql-group grants this right for its own.
+  # Secrets referenced in spec.dragonfly.auth. The mysql-group chart grants access to its own Secret.
   caches: []
-  # Those that groups name in spec.dns.rfc2136.
+  # Secrets referenced in spec.dns.rfc2136.
   dnsKeys: []
-# Lets the publisher taint nodes, for groups with spec.sites[].taintNodeSelector. Needs the right to make ClusterRoles.
+# Allow the publisher to taint nodes, for groups with spec.sites[].taintNodeSelector. Requires permission to create
+# ClusterRoles.
 nodeTaints: false
 
-# Servers that are there already, when nats.enabled is false.
+# Existing NATS servers, used when nats.enabled is false.
 bus:
   # Such as nats://nats.messaging:4222 or tls://…
   urls: []
-  # One login for all programs. Leave it empty for the users of k8s/nats/permissions.conf, where each program has its own: bloodraven-fencer, …
+  # One NATS user shared by all controllers. Leave it empty to use the per-controller users in k8s/nats/permissions.conf
+  # (bloodraven-fencer, …).
   user: ""
-  # A Secret with the key `password` for `user`, or else with a key for each program's own password: admission, dragonfly-promoter, fencer,
-  # lag-watcher, promoter, publisher, status-writer and topology-manager. Default: the servers ask for no login.
+  # Secret with the key `password` if `user` is set, otherwise with one key per controller: admission,
+  # dragonfly-promoter, fencer, lag-watcher, promoter, publisher, status-writer and topology-manager. Default: connect
+  # without authentication.
   existingSecret: ""
-  # A Secret with the key `ca.crt`, for tls:// servers whose authority the image does not know.
+  # Secret with the key `ca.crt`, for tls:// servers whose CA is not in the image's trust store.
   caSecret: ""
 
-# Three NATS servers of this release's own.
+# A three-server NATS cluster installed with this release.
 nats:
   enabled: true
-  # A Secret with the keys of bus.existingSecret for each program, `kubectl-bloodraven`, and `routes-password`, by which the servers know each
-  # other: all of letters and digits. Default: the chart makes <release>-nats once. `helm template` and Argo CD cannot see that one and would replace it each
-  # time: name a Secret there. After a change: kubectl rollout restart statefulset <release>-nats. Leave `routes-password` as it is: servers with
-  # different ones do not find each other, and the restart stops at the first.
+  # Secret with the per-controller keys listed under bus.existingSecret, plus `kubectl-bloodraven` and `routes-password`
+  # (authentication between the servers). Use only letters and digits in the passwords. Default: the chart creates
+  # <release>-nats once. Set this with `helm template` or Argo CD, which cannot look up that Secret and would replace it
+  # on every render.
+  # After changing a password: kubectl rollout restart statefulset <release>-nats
+  # Do not change `routes-password`: servers with different values cannot connect to each other, so the restart stalls
+  # at the first pod.
   existingSecret: ""
   image:
     repository: nats
@@ -129,11 +140,12 @@ nats:
     digest: ""
     pullPolicy: IfNotPresent
   storage:
-    # Without it messages live in the pods. Runs go on from the group's record, but `kubectl bloodraven runs` forgets. Kubernetes never changes the
-    # volumes of a StatefulSet: before an upgrade with other values here, `kubectl delete statefulset <release>-nats`, which forgets as well.
+    # If disabled, messages are lost with the pods. Runs still resume from the group's record, but `kubectl bloodraven
+    # runs` loses its history. StatefulSet volume templates are immutable: before upgrading with different values here,
+    # run `kubectl delete statefulset <release>-nats`, which also deletes the history.
     enabled: true
     size: 1Gi
-    # Default: the cluster's default class.
+    # Default: the cluster's default StorageClass.
     className: ""
   resources:
     requests:
@@ -143,12 +155,13 @@ nats:
       memory: 512Mi
 
 networkPolicies:
-  # Lets only these programs reach NATS, and only metrics and probes reach the programs. What the programs and the sidecars reach
-  # is never restricted: the write lease depends on the API server. Namespaces that refuse what no policy allows need it, for the chart mysql-group too.
+  # Allow only the controllers to reach NATS, and only metrics scrapes and probes to reach the controllers. Egress from
+  # controllers and sidecars is never restricted, because the write lease depends on the API server. Required in
+  # default-deny namespaces; enable it in the mysql-group chart too.
   enabled: false
-  # Who may read metrics, as NetworkPolicyPeers. Default: every client.
+  # NetworkPolicyPeers that may scrape metrics. Default: all clients.
   metricsFrom: []
-  # Who else may reach NATS, as NetworkPolicyPeers: `kubectl bloodraven runs` in a pod, for instance.
+  # Additional NetworkPolicyPeers that may reach NATS, such as a pod that runs `kubectl bloodraven runs`.
   busFrom: []
 
 # For the Prometheus operator.

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: mysql-group
-description: A MySQL group of several sites from nothing, each with the sidecar that holds the write lease. Needs the chart bloodraven first.
+description: A new multi-site MySQL group, with a write lease sidecar at each site. Install the bloodraven chart first.
 type: application
 version: 0.1.0
 appVersion: "0.1.0"

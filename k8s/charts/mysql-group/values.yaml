@@ -1,10 +1,11 @@
-# Every value with its default. `helm upgrade --install` refuses a value that is not here or has another type (values.schema.json).
+# All values and their defaults. `helm upgrade --install` rejects unknown values and wrong types (values.schema.json).
 
-# The group's name. Default: the release's. It cannot be changed later.
+# Name of the group. Default: the release name. Cannot be changed later.
 group: ""
 
-# The sites: at least two that can be primary (PrimaryCandidate); DisasterRecovery keeps a copy, ReadOnly serves readers. A site can be added
-# anywhere and never removed or renamed. Each may have `nodeSelector`, `tolerations` and `lbIP` (the address of the DNS record while it is primary).
+# The sites. At least two must be PrimaryCandidate (can become primary). DisasterRecovery keeps a copy of the data, and
+# ReadOnly serves reads. You can add a site at any position, but never remove or rename one. Each site may have
+# `nodeSelector`, `tolerations` and `lbIP` (the DNS record's address while the site is primary).
 sites:
   - name: iad
     role: PrimaryCandidate
@@ -13,16 +14,17 @@ sites:
   - name: ord
     role: DisasterRecovery
 
-# The site that takes writes first. Default: the first PrimaryCandidate. It counts until the first failover.
+# The initial primary. Default: the first PrimaryCandidate. Ignored after the first failover.
 firstPrimary: ""
 
 # Further fields of the MysqlFailoverGroup's spec, such as `durability: SemiSync`. See k8s/docs/spec.md.
 spec: {}
 
-# The release of the chart bloodraven that looks after this namespace: its Secrets have the controllers' accounts and the authorities.
+# The bloodraven release that manages this namespace. Its Secrets hold the controllers' credentials and the CAs.
 controllers:
   release: bloodraven
-  # Default: the release's own namespace. Elsewhere, copy its Secret with the accounts here, and name that in mysqlSecret.
+  # Default: this release's namespace. For another namespace, copy that release's credentials Secret here and set
+  # mysqlSecret to its name.
   namespace: ""
   # A Secret in this namespace with `password` and `replication-password`. Default: <release>-mysql.
   mysqlSecret: ""
@@ -36,9 +38,9 @@ mysql:
     tag: "8.4"
     digest: ""
     pullPolicy: IfNotPresent
-  # Who owns the data: `mysql` of the official image.
+  # Owner of the data files: the `mysql` user in the official image.
   uid: 999
-  # Lines of [mysqld], such as `innodb_buffer_pool_size: 4G`.
+  # Options for the [mysqld] section, such as `innodb_buffer_pool_size: 4G`.
   settings: {}
   resources:
     requests:
@@ -46,32 +48,35 @@ mysql:
       memory: 1Gi
     limits:
       memory: 2Gi
-  # Kubernetes never changes the volumes of a StatefulSet. When they are to grow, in a class with allowVolumeExpansion: enlarge the claim of each
-  # site, delete its StatefulSet without the pod, and upgrade with the same size. The servers run on.
+  # StatefulSet volume templates are immutable. To expand the volumes (the StorageClass needs allowVolumeExpansion),
+  # resize each site's PVC, delete its StatefulSet but not the pod, and upgrade with the new size. The servers keep
+  # running.
   #   kubectl patch pvc data-mysql-<group>-<site>-0 --patch '{"spec": {"resources": {"requests": {"storage": "20Gi"}}}}'
   #   kubectl delete statefulset mysql-<group>-<site> --cascade=orphan
   storage:
     size: 10Gi
-    # Default: the cluster's default class.
+    # Default: the cluster's default StorageClass.
     className: ""
     # Deletes the data when the release is uninstalled.
     deleteWithRelease: false
   # How long mysqld may take to stop.
   terminationGracePeriodSeconds: 120
 
-# The passwords of the servers' own accounts and of the application's.
+# Passwords of the servers' local accounts and of the application account.
 accounts:
-  # A Secret with the keys `root-password`, `fence-password` and `app-password`. Default: the chart makes mysql-<group>-accounts once. `helm template`
-  # and Argo CD cannot see that one and would replace it each time: name a Secret there.
+  # Secret with the keys `root-password`, `fence-password` and `app-password`. Default: the chart creates
+  # mysql-<group>-accounts once. Set this with `helm template` or Argo CD, which cannot look up that Secret and would
+  # replace it on every render.
   existingSecret: ""
 
-# A database and an account for the application, made with the first start. Its password is `app-password` above; later on it is changed in MySQL.
+# Database and account for the application, created on first start. The initial password is `app-password` above; make
+# later changes in MySQL.
 application:
   database: app
   user: app
 
 sidecar:
-  # The image of the chart bloodraven.
+  # The same image as in the bloodraven chart.
   image:
     repository: bloodraven
     tag: ""
@@ -88,16 +93,17 @@ sidecar:
 imagePullSecrets: []
 
 certificates:
-  # Lets cert-manager make and renew them, by the issuers of the release in controllers.release. Set it there too. Without it Helm makes them
-  # once, for ten years, and keeps them. Issuers sign in their own namespace alone, so this is refused with controllers.namespace elsewhere.
+  # Issue and renew the certificates with cert-manager, using the Issuers of controllers.release; enable it in that
+  # release too. Otherwise Helm creates them once, valid for ten years, and keeps them. Issuers only sign in their own
+  # namespace, so this is rejected if controllers.namespace is a different one.
   certManager: false
 
-# A cache beside MySQL, whose master moves with the primary.
+# An optional cache whose master fails over together with the MySQL primary.
 cache:
   enabled: false
-  # valkey or dragonfly. The engines do not read each other's files, so a change loses all sessions.
+  # valkey or dragonfly. Their data files are incompatible, so switching engines loses all sessions.
   engine: valkey
-  # A Secret with the key `password`. Default: the chart makes mysql-<group>-cache once; see accounts.existingSecret.
+  # A Secret with the key `password`. Default: the chart creates mysql-<group>-cache once; see accounts.existingSecret.
   existingSecret: ""
   # Valkey's image.
   image:
@@ -115,9 +121,10 @@ cache:
     threads: 1
     # In MiB: at least 256 for each thread, and well below resources.limits.memory.
     maxMemory: 384
-    # The time to write the snapshot at shutdown. Raise it with maxMemory: if all caches stop at once, an incomplete snapshot loses sessions.
+    # The time to write the snapshot at shutdown. Raise it with maxMemory: if all caches stop at once, an incomplete
+    # snapshot loses sessions.
     terminationGracePeriodSeconds: 60
-    # More flags, such as --snapshot_cron=*/5 * * * *.
+    # Additional flags, such as --snapshot_cron=*/5 * * * *.
     extraArgs: []
   resources:
     requests:
@@ -125,17 +132,17 @@ cache:
       memory: 64Mi
     limits:
       memory: 512Mi
-  # It grows as mysql.storage does: the claims are data-cache-<group>-<site>-0, the StatefulSets cache-<group>-<site>.
+  # Expand it like mysql.storage. The PVCs are data-cache-<group>-<site>-0 and the StatefulSets cache-<group>-<site>.
   storage:
     size: 1Gi
     className: ""
 
 networkPolicies:
-  # For namespaces that refuse what no policy allows: lets every client reach the ports of servers, sidecars and caches, and these reach everything.
-  # Set it for the chart bloodraven too.
+  # For default-deny namespaces: allow all clients to reach the server, sidecar and cache ports, and allow all egress
+  # from those pods. Enable it in the bloodraven chart too.
   enabled: false
 
-# The sidecars' metrics, for the Prometheus operator. Two alerts of the chart bloodraven need them.
+# Scrape the sidecars' metrics with the Prometheus operator. Two of the bloodraven chart's alerts need them.
 serviceMonitor:
   enabled: false
   interval: 15s

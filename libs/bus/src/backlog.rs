@@ -1,7 +1,7 @@
-//! The messages of a subscription that are not read yet, bounded in bytes.
+//! A subscription's unread messages, bounded in bytes.
 //!
-//! The client bounds only their number, and each may have 1 MiB. So a task that does nothing else empties the client's queue, and waits
-//! for no reader.
+//! The client limits only the number of messages, and each may be 1 MiB. A dedicated task therefore drains the client's
+//! queue without waiting for the reader.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,16 +14,17 @@ use tokio::task::unconstrained;
 use tokio::time::Instant;
 use tracing::warn;
 
-/// Up to this many bytes a message is small. Small messages have room of their own, so that large ones never take it.
+/// The size limit of a small message, in bytes. Small messages have their own budget, so large ones cannot crowd them
+/// out.
 pub(crate) const SMALL: usize = 8 << 10;
-/// The room for questions, each of a few words. A program may answer on two subjects for every group.
+/// The byte budget for inquiries, which are tiny. A component may answer on two subjects per group.
 pub(crate) const QUESTIONS: usize = 256 << 10;
-/// A flood is logged this often, not for each message.
-const BETWEEN_WARNINGS: Duration = Duration::from_secs(10);
-/// What a header takes once it is parsed, however short it is.
-const HEADER: usize = 256;
+/// Minimum interval between warnings about dropped messages.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// The memory that a parsed header occupies, however short it is.
+const HEADER_BYTES: usize = 256;
 
-/// Messages in the order of their arrival. Dropping it ends the subscription.
+/// Messages in arrival order. Dropping the backlog ends the subscription.
 #[derive(Debug)]
 pub(crate) struct Backlog {
     messages: mpsc::UnboundedReceiver<(Message, OwnedSemaphorePermit)>,
@@ -33,19 +34,19 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    /// Keeps `room` bytes of small messages and as many of large ones. Further messages are dropped.
+    /// Buffers up to `room` bytes of small messages and the same amount of large ones, and drops the rest.
     pub(crate) fn of(subscription: impl Stream<Item = Message> + Send + 'static, room: usize) -> Self {
         let (sender, messages) = mpsc::unbounded_channel();
         let dropped = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&dropped);
-        // Tokio would end the task's turn after 128 messages, and the connection reads thousands in one of its turns.
+        // Tokio would make the task yield after 128 messages, while the connection reads thousands per poll.
         tokio::spawn(unconstrained(async move {
             let [small, large] = [room; 2].map(|bytes| Arc::new(Semaphore::new(bytes)));
             let mut arriving = std::pin::pin!(subscription.take_until(sender.closed()));
             while let Some(mut message) = arriving.next().await {
                 let room = if message.length > SMALL { &large } else { &small };
                 if let Ok(permit) = Arc::clone(room).try_acquire_many_owned(memory(&message)) {
-                    // The payload is a slice of the client's read buffer, and would keep all of that.
+                    // The payload is a slice of the client's read buffer and would keep the whole buffer alive.
                     message.payload = message.payload.to_vec().into();
                     let _ = sender.send((message, permit));
                 } else {
@@ -60,33 +61,34 @@ impl Backlog {
         }
     }
 
-    /// The next message; none once the client is closed. Cancel safe.
+    /// The next message, or `None` once the client is closed. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<Message> {
         let (message, _) = self.messages.recv().await?;
-        // The reader warns, since a log that blocks must not hold up the task.
-        if self.warned.is_none_or(|at| at.elapsed() >= BETWEEN_WARNINGS) {
+        // Warn from the reader, because blocking log output must not stall the draining task.
+        if self.warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             let count = self.dropped.swap(0, Ordering::Relaxed);
             if count > 0 {
                 self.warned = Some(Instant::now());
-                warn!(count, "messages were dropped: too many were unread");
+                warn!(count, "dropped messages: the backlog of unread messages is full");
             }
         }
         Some(message)
     }
 }
 
-/// About how many bytes a waiting message takes.
+/// The approximate memory used by a buffered message.
 fn memory(message: &Message) -> u32 {
     let names = message.headers.iter().flat_map(HeaderMap::iter);
     let headers: usize = names.map(|(_, values)| values.len()).sum();
-    u32::try_from(size_of::<Message>() + message.length + headers * HEADER).unwrap_or(u32::MAX)
+    u32::try_from(size_of::<Message>() + message.length + headers * HEADER_BYTES).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// One turn empties the client's queue of a flood; what fits is kept, a small message behind it is not lost, and reading makes room.
+    /// One poll drains a flood from the client's queue. Messages that fit are kept, a small message behind the flood
+    /// survives, and reading frees space.
     #[tokio::test]
     async fn a_flood_is_cut_and_a_small_message_passes() {
         let message = |length| Message {

@@ -1,4 +1,4 @@
-//! The connection: made once, kept for ever.
+//! The NATS connection, which is created once and reconnects indefinitely.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -14,26 +14,26 @@ use tracing::{info, warn};
 
 use crate::error::{Error, Result};
 
-/// A peer that is gone is noticed after three of these; TCP itself would take minutes.
+/// A dead peer is detected after three intervals. TCP alone would take minutes.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// How long one server may take to accept a connection before the next one is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a request to JetStream may take. Callers repeat it: a request to what has no leader is never answered.
+/// Timeout for a JetStream request. Callers retry, because a stream or consumer without a leader never responds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The longest pause between two attempts to connect.
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+/// The longest delay between connection attempts.
+const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(2);
 
 /// How to reach the bus.
 #[derive(Clone)]
 pub struct BusOptions {
-    /// The servers, like `nats://nats-0.nats:4222`; the client learns of further ones from them. The first one that
-    /// carries user and password (`nats://user:password@…`) gives them for all, when `credentials` does not.
+    /// The servers, such as `nats://nats-0.nats:4222`. The client discovers the rest of the cluster from them. If
+    /// `credentials` is unset, the first URL with credentials (`nats://user:password@…`) supplies them for all servers.
     pub urls: Vec<String>,
-    /// User and password, when the servers ask for them.
+    /// Credentials, if the servers require authentication.
     pub credentials: Option<Credentials>,
-    /// A file of certificates that the servers' are checked against, for `tls://` URLs; the system's otherwise.
+    /// CA certificates for `tls://` URLs. Default: the system trust store.
     pub certificates: Option<PathBuf>,
-    /// The program, like `fencer`: the source of its messages and the connection's name on the server.
+    /// The component's name, such as `fencer`. Used as the source of its messages and as the connection name.
     pub name: String,
 }
 
@@ -42,11 +42,11 @@ pub struct BusOptions {
 pub struct Credentials {
     /// The user.
     pub user: String,
-    /// The password; each connection is made with the one of the moment.
+    /// The password. Each new connection uses its current value.
     pub password: Password,
 }
 
-/// A connection to the bus, shared by everything in a process. It comes back by itself after every loss.
+/// A bus connection shared by the whole process. Reconnects automatically.
 #[derive(Clone, Debug)]
 pub struct Connection {
     pub(crate) client: Client,
@@ -54,7 +54,7 @@ pub struct Connection {
     pub(crate) name: String,
     /// The servers, without user and password.
     servers: Vec<String>,
-    /// Counts what may have cost messages: lost connections and overflows of the client's own queues.
+    /// Counts events that may have lost messages: disconnects and overflows of the client's queues.
     pub(crate) disruptions: watch::Receiver<u64>,
 }
 
@@ -71,26 +71,27 @@ impl fmt::Debug for BusOptions {
 }
 
 impl Connection {
-    /// Whether a server answers. The client pings a silent server, and gives it up after six seconds without an answer. Readiness goes by
-    /// this, and not by what JetStream says of itself: a failover needs no stream (report B53).
+    /// Whether a server is responding. The client pings an idle server and disconnects after six seconds without a
+    /// response. Readiness uses this rather than JetStream's health, because a failover does not need the stream
+    /// (report B53).
     pub fn is_connected(&self) -> bool {
         self.client.connection_state() == async_nats::connection::State::Connected
     }
 
-    /// Why the bus cannot be used, and what to do, as far as it can be seen from here; nothing when no reason shows.
+    /// Explains why the bus is unusable and how to fix it, or returns `None` if no cause is apparent.
     pub async fn problem(&self) -> Option<String> {
         if self.is_connected() {
-            return too_old(&self.client.server_info().version);
+            return version_problem(&self.client.server_info().version);
         }
         for server in &self.servers {
-            if let Some(problem) = unresolved(server).await {
+            if let Some(problem) = dns_problem(server).await {
                 return Some(problem);
             }
         }
         None
     }
 
-    /// The program's name.
+    /// The component's name.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -106,24 +107,24 @@ impl Connection {
     }
 }
 
-/// Begins to connect and returns at once; the connection is made and kept in the background, for ever.
+/// Starts connecting and returns immediately. The connection is established and maintained in the background.
 ///
 /// # Errors
-/// When the options cannot be used. A server that does not answer is no error.
+/// Fails if the options are invalid. An unreachable server is not an error.
 pub async fn connect(options: BusOptions) -> Result<Connection> {
     let (servers, in_urls): (Vec<_>, Vec<_>) = options.urls.iter().map(|url| split_credentials(url)).unzip();
     let credentials = options.credentials.or_else(|| in_urls.into_iter().flatten().next());
     let (disrupted, disruptions) = watch::channel(0);
-    let mut connect = login(credentials)
+    let mut connect = options_with_auth(credentials)
         .name(&options.name)
-        // The servers' permissions can keep other programs from hearing the answers.
+        // A per-component prefix lets server permissions keep other components from reading the replies.
         .custom_inbox_prefix(inbox_prefix(&options.name))
         .retry_on_initial_connect()
         .max_reconnects(None)
         .ping_interval(PING_INTERVAL)
         .connection_timeout(CONNECT_TIMEOUT)
         .request_timeout(Some(REQUEST_TIMEOUT))
-        .reconnect_delay_callback(pause_before_attempt)
+        .reconnect_delay_callback(reconnect_delay)
         .event_callback(move |event| {
             let disrupted = disrupted.clone();
             async move { on_event(&event, &disrupted) }
@@ -149,15 +150,14 @@ pub async fn connect(options: BusOptions) -> Result<Connection> {
     })
 }
 
-/// Why a server of this version cannot be used. One that does not say its version is taken as it is.
-fn too_old(version: &str) -> Option<String> {
+/// Returns an error message if the server version is too old. A server with an unknown version is accepted.
+fn version_problem(version: &str) -> Option<String> {
     let found = Version::read(version)?;
-    (found < NATS)
-        .then(|| format!("the bus is NATS {version}, and {NATS} is the oldest that can be used; upgrade its servers"))
+    (found < NATS).then(|| format!("the bus is NATS {version}, but {NATS} or later is required; upgrade its servers"))
 }
 
-/// Says which host of the configuration no resolver knows.
-async fn unresolved(server: &str) -> Option<String> {
+/// Returns an error message if the server's host name cannot be resolved.
+async fn dns_problem(server: &str) -> Option<String> {
     let rest = server.split_once("://").map_or(server, |(_, rest)| rest);
     let authority = rest.split('/').next().unwrap_or_default();
     let has_port = authority
@@ -177,8 +177,8 @@ async fn unresolved(server: &str) -> Option<String> {
     ))
 }
 
-/// Options that log in anew for each connection, so that a replaced password is used by the next one.
-fn login(credentials: Option<Credentials>) -> ConnectOptions {
+/// Connect options that read the password for each connection, so that a rotated password takes effect on reconnect.
+fn options_with_auth(credentials: Option<Credentials>) -> ConnectOptions {
     let Some(Credentials { user, password }) = credentials else {
         return ConnectOptions::new();
     };
@@ -190,7 +190,7 @@ fn login(credentials: Option<Credentials>) -> ConnectOptions {
     })
 }
 
-/// A URL without user and password, and those. The client takes them only apart.
+/// Splits a URL into the URL without credentials and the credentials. The client only accepts them separately.
 fn split_credentials(url: &str) -> (String, Option<Credentials>) {
     let (scheme, rest) = url
         .split_once("://")
@@ -206,27 +206,27 @@ fn split_credentials(url: &str) -> (String, Option<Credentials>) {
     (format!("{scheme}://{host}"), Some(credentials))
 }
 
-/// 50 ms, then doubled up to [`LONGEST_PAUSE`]: another server of the cluster is usually there at once.
-fn pause_before_attempt(attempt: usize) -> Duration {
+/// Starts at 50 ms and doubles up to [`MAX_RECONNECT_DELAY`], since another server in the cluster is usually available.
+fn reconnect_delay(attempt: usize) -> Duration {
     let doublings = u32::try_from(attempt.saturating_sub(1).min(6)).unwrap_or(6);
     Duration::from_millis(50)
         .saturating_mul(1 << doublings)
-        .min(LONGEST_PAUSE)
+        .min(MAX_RECONNECT_DELAY)
 }
 
 fn on_event(event: &Event, disrupted: &watch::Sender<u64>) {
     match event {
         Event::Connected => info!("connected to the bus"),
-        Event::Disconnected => warn!("the bus is gone; connecting again"),
+        Event::Disconnected => warn!("disconnected from the bus; reconnecting"),
         Event::SlowConsumer(_) => warn!("messages were dropped: a subscription is too slow"),
-        Event::LameDuckMode => info!("the server is about to stop; another one is taken"),
+        Event::LameDuckMode => info!("the NATS server is shutting down; switching to another server"),
         Event::Draining | Event::Closed => return,
         Event::ServerError(error) => {
-            warn!(%error, "the server reports an error");
+            warn!(%error, "NATS server error");
             return;
         }
         Event::ClientError(error) => {
-            warn!(%error, "the client reports an error");
+            warn!(%error, "NATS client error");
             return;
         }
     }
@@ -246,7 +246,7 @@ pub(crate) async fn subscribe(client: &async_nats::Client, subject: String) -> R
 mod tests {
     use super::*;
 
-    /// User and password are taken out of a URL, so that no error shows them.
+    /// Credentials are removed from URLs, so that errors cannot reveal them.
     #[test]
     fn passwords_are_taken_out_of_urls() {
         for (url, server, account) in [
@@ -279,37 +279,37 @@ mod tests {
         }
     }
 
-    /// A host that no resolver knows is named, and one that is known is not; ports and brackets are as in any URL.
+    /// Only an unresolvable host is reported. Ports and IPv6 brackets are parsed as in any URL.
     #[tokio::test]
     async fn unknown_hosts_are_named() {
-        let told = unresolved("nats://no-such-host.invalid:4222").await.unwrap();
+        let problem = dns_problem("nats://no-such-host.invalid:4222").await.unwrap();
         assert!(
-            told.contains("no-such-host.invalid") && told.contains("bus.urls"),
-            "{told}"
+            problem.contains("no-such-host.invalid") && problem.contains("bus.urls"),
+            "{problem}"
         );
         for known in ["nats://127.0.0.1:4222", "tls://127.0.0.1", "nats://[::1]:4222", "[::1]"] {
-            assert_eq!(unresolved(known).await, None, "{known}");
+            assert_eq!(dns_problem(known).await, None, "{known}");
         }
     }
 
-    /// A server that is too old is refused with its version, the oldest one that can be used, and what to do.
+    /// The message for an old server gives its version, the minimum version and the fix.
     #[test]
     fn old_servers_are_refused() {
-        let told = too_old("2.9.25").unwrap();
+        let problem = version_problem("2.9.25").unwrap();
         assert!(
-            told.contains("2.9.25") && told.contains("2.10.0") && told.contains("upgrade"),
-            "{told}"
+            problem.contains("2.9.25") && problem.contains("2.10.0") && problem.contains("upgrade"),
+            "{problem}"
         );
         for version in ["2.10.0", "2.12.1", "3.0.0-dev", ""] {
-            assert_eq!(too_old(version), None);
+            assert_eq!(version_problem(version), None);
         }
     }
 
-    /// Attempts to connect come fast at first and never more than two seconds apart.
+    /// Connection attempts start fast and are never more than two seconds apart.
     #[test]
     fn pauses_grow_to_a_bound() {
         let pauses: Vec<_> = [1, 2, 3, 10, 1000]
-            .map(pause_before_attempt)
+            .map(reconnect_delay)
             .map(|pause| pause.as_millis())
             .to_vec();
         assert_eq!(pauses, [50, 100, 200, 2000, 2000]);

@@ -1,39 +1,39 @@
-//! What can go wrong on the bus.
+//! Bus errors.
 
 /// The result of a call to the bus.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Why the bus could not do it. None of this stops a run: what was to be said is derived from the record again.
+/// A failed bus operation. None of these errors stops a run: lost messages are derived from the record again.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The options cannot be used.
+    /// The connection options are invalid.
     #[error("cannot connect to {urls}")]
     Connect {
         /// The servers, as they were given.
         urls: String,
-        /// What the client says.
+        /// The client's error.
         #[source]
         source: async_nats::ConnectError,
     },
-    /// The stream could not be made or read.
+    /// The stream could not be created or read.
     #[error("stream {stream}: could not {action}")]
     Stream {
         /// The stream.
         stream: &'static str,
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// What the client says.
+        /// The client's error.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The durable consumer could not be made or read.
+    /// The durable consumer could not be created or read.
     #[error("consumer {durable}: could not {action}")]
     Consumer {
         /// The consumer.
         durable: String,
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// What the client says.
+        /// The client's error.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
@@ -42,7 +42,7 @@ pub enum Error {
     Subscribe {
         /// The subject.
         subject: String,
-        /// What the client says.
+        /// The client's error.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },

@@ -1,5 +1,5 @@
-//! Questions to a program that are answered at once or not at all. They leave no trace in the stream, and no run
-//! depends on them: that a program does not answer is itself an answer.
+//! Request-reply inquiries, which are answered immediately or not at all. They are not stored in the stream and no run
+//! depends on them: a missing reply is itself a result.
 
 use std::future::Future;
 use std::time::Duration;
@@ -15,17 +15,18 @@ use crate::backlog::{Backlog, QUESTIONS};
 use crate::connection::Connection;
 use crate::error::{Error, Result};
 
-/// How long the dragonfly promoter may take to check two caches that do not answer, and to repair one.
+/// Long enough for the dragonfly promoter to check two unresponsive caches and repair one.
 const CACHE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many groups' caches are checked at once. A cache that does not answer must not delay the other groups.
-const CACHE_CHECKS_AT_ONCE: usize = 64;
+/// How many groups' caches are checked concurrently. An unresponsive cache must not delay other groups.
+const MAX_CONCURRENT_CACHE_CHECKS: usize = 64;
 
-/// Asks a program about its rights; nothing when none of its processes answers within `limit`.
+/// Asks a component about its permissions. Returns `None` if none of its pods responds within `limit`.
 pub async fn ask_rights(connection: &Connection, binary: &str, question: Vec<u8>, limit: Duration) -> Option<Vec<u8>> {
     ask(&connection.client, rights_inquiry(binary), question, limit).await
 }
 
-/// Asks the group's topology manager to look at a site's server now; nothing when it does not answer within `limit`.
+/// Asks the group's topology manager to probe a site's server now. Returns `None` if it does not respond within
+/// `limit`.
 pub async fn ask_site(
     connection: &Connection,
     group: &GroupKey,
@@ -37,7 +38,7 @@ pub async fn ask_site(
     serde_json::from_slice(&answer).ok()
 }
 
-/// Asks the dragonfly promoter what keeps a cache from moving.
+/// Asks the dragonfly promoter whether anything blocks a cache failover.
 pub(crate) async fn ask_cache(client: &Client, inquiry: &CacheInquiry) -> Option<CacheObstacle> {
     let answer = ask(
         client,
@@ -56,17 +57,17 @@ async fn ask(client: &Client, subject: String, question: Vec<u8>, limit: Duratio
     match tokio::time::timeout(limit, asked).await {
         Ok(Ok(message)) => Some(message.payload.to_vec()),
         Ok(Err(error)) => {
-            tracing::debug!(subject, %error, "no answer to an inquiry");
+            tracing::debug!(subject, %error, "no response to an inquiry");
             None
         }
         Err(_elapsed) => None,
     }
 }
 
-/// Answers questions about this program's rights for as long as the connection lasts. Of several processes one answers.
+/// Answers inquiries about this component's permissions until the connection closes. Only one of its pods answers each.
 ///
 /// # Errors
-/// When the bus takes no subscription.
+/// Fails if the subscription cannot be created.
 pub async fn answer_rights<F: Future<Output = Vec<u8>> + Send>(
     connection: &Connection,
     answer: impl Fn(Bytes) -> F + Send + Sync,
@@ -74,15 +75,15 @@ pub async fn answer_rights<F: Future<Output = Vec<u8>> + Send>(
     answer_all(connection, rights_inquiry(&connection.name), 1, answer).await
 }
 
-/// Answers whether caches can move, for as long as the connection lasts.
+/// Answers inquiries about whether a cache can fail over, until the connection closes.
 ///
 /// # Errors
-/// When the bus takes no subscription.
+/// Fails if the subscription cannot be created.
 pub async fn answer_caches<F: Future<Output = Option<CacheObstacle>> + Send>(
     connection: &Connection,
     check: impl Fn(CacheInquiry) -> F + Send + Sync,
 ) -> Result<()> {
-    answer_all(connection, cache_inquiry(), CACHE_CHECKS_AT_ONCE, |question| {
+    answer_all(connection, cache_inquiry(), MAX_CONCURRENT_CACHE_CHECKS, |question| {
         let checked = serde_json::from_slice(&question).ok().map(&check);
         async move {
             let Some(checked) = checked else { return Vec::new() };
@@ -92,17 +93,17 @@ pub async fn answer_caches<F: Future<Output = Option<CacheObstacle>> + Send>(
     .await
 }
 
-/// Answers what the servers of a group's sites do, each time by a new look, for as long as the connection lasts.
+/// Answers inquiries about a group's sites, each with a fresh probe, until the connection closes.
 ///
 /// # Errors
-/// When the bus takes no subscription.
+/// Fails if the subscription cannot be created.
 pub async fn answer_sites<F: Future<Output = SiteState> + Send>(
     connection: &Connection,
     group: &GroupKey,
-    look: impl Fn(SiteName) -> F + Send + Sync,
+    probe: impl Fn(SiteName) -> F + Send + Sync,
 ) -> Result<()> {
     answer_all(connection, site_inquiry(group), 1, |question| {
-        let state = look(SiteName::new(String::from_utf8_lossy(&question)));
+        let state = probe(SiteName::new(String::from_utf8_lossy(&question)));
         async move { serde_json::to_vec(&state.await).unwrap_or_default() }
     })
     .await
@@ -111,7 +112,7 @@ pub async fn answer_sites<F: Future<Output = SiteState> + Send>(
 async fn answer_all<F: Future<Output = Vec<u8>> + Send>(
     connection: &Connection,
     subject: String,
-    at_once: usize,
+    concurrency: usize,
     answer: impl Fn(Bytes) -> F + Send + Sync,
 ) -> Result<()> {
     let subscribed = connection
@@ -126,11 +127,11 @@ async fn answer_all<F: Future<Output = Vec<u8>> + Send>(
         Some((backlog.next().await?, backlog))
     });
     let answer = &answer;
-    let answering = questions.for_each_concurrent(at_once, |question| async move {
+    let answering = questions.for_each_concurrent(concurrency, |question| async move {
         let Some(reply) = question.reply else { return };
         let answered = answer(question.payload).await;
         if let Err(error) = connection.client.publish(reply, answered.into()).await {
-            tracing::debug!(%error, "an inquiry was not answered");
+            tracing::debug!(%error, "could not reply to an inquiry");
         }
     });
     answering.await;

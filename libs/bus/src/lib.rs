@@ -1,4 +1,5 @@
-//! The bus on NATS: one stream, messages that are acted on at once, and durable consumers for what was missed.
+//! The message bus on NATS: core subscriptions for immediate delivery, and one stream with durable consumers for missed
+//! messages.
 //!
 //! ```text
 //! NatsBus: publish ──subject──► core subscription ─┐
@@ -6,10 +7,11 @@
 //!             └─repeat, same id─► BLOODRAVEN_RUNS ─► durable pull consumer ─┘
 //! ```
 //!
-//! No caller waits for the stream: losing an R3 leader stalls its acknowledgements for seconds, and a write outage
-//! must not. A message on the subject is acted on at once; the stream's copy of it is for programs that missed it.
+//! No caller waits for the stream: losing an R3 leader stalls acknowledgements for seconds, which must not prolong a
+//! write outage. Messages are handled as soon as they arrive on their subject. The stream's copy is for components that
+//! missed them.
 //!
-//! This crate decides nothing, and what it delivers is a hint: it may come twice, late, or not at all.
+//! This crate makes no decisions. Every message is only a hint: it may arrive twice, late, or not at all.
 
 mod backlog;
 mod connection;

@@ -1,4 +1,5 @@
-//! Signs of life: which program answers right now, asked and answered on the bus alone. They delay a run, and never prove anything.
+//! Presence checks: whether a component is responding right now, using only the bus. They can delay a run but never
+//! prove anything.
 
 use std::time::Duration;
 
@@ -10,11 +11,12 @@ use crate::backlog::{Backlog, QUESTIONS};
 use crate::connection::{Connection, subscribe};
 use crate::error::Result;
 
-/// The answer of a program that is ready; the time of its clock follows. Older releases take every answer but the next one for this.
+/// The reply of a ready component, followed by its clock time. Older releases treat any reply except `NOT_READY` as
+/// ready.
 const READY: &str = "ready ";
 const NOT_READY: &[u8] = b"not-ready";
 
-/// Answers for one actor. The program answers from the loop that does its work, so that a stuck one is silent.
+/// Answers presence checks for one actor. Call it from the actor's work loop, so that a stuck actor stops responding.
 #[derive(Debug)]
 pub struct Presence {
     client: async_nats::Client,
@@ -22,10 +24,10 @@ pub struct Presence {
 }
 
 impl Presence {
-    /// Begins to hear questions for this actor.
+    /// Subscribes to presence checks for this actor.
     ///
     /// # Errors
-    /// When the client takes no subscription, which is only so once it is closed.
+    /// Fails if the client cannot subscribe, which only happens once it is closed.
     pub async fn of(connection: &Connection, actor: Actor<'_>) -> Result<Self> {
         let asked = Backlog::of(subscribe(&connection.client, subject(actor)).await?, QUESTIONS);
         Ok(Self {
@@ -34,7 +36,7 @@ impl Presence {
         })
     }
 
-    /// Waits for one question and answers it; false once the connection is closed. Cancel safe.
+    /// Waits for one check and answers it. Returns false once the connection is closed. Cancel safe.
     pub async fn answer(&mut self, ready: bool, clock: &impl Clock) -> bool {
         let Some(question) = self.asked.next().await else {
             return false;
@@ -45,14 +47,14 @@ impl Presence {
             } else {
                 NOT_READY.to_vec()
             };
-            // An answer that is lost is asked for again.
+            // If the reply is lost, the caller asks again.
             let _ = self.client.publish(reply, word.into()).await;
         }
         true
     }
 }
 
-/// Asks an actor for a sign of life. That no process listens is known at once, that one is stuck after `within`.
+/// Checks an actor's presence. A missing subscriber is detected immediately, a stuck one after `within`.
 pub(crate) async fn ask(client: &async_nats::Client, actor: Actor<'_>, within: Duration) -> PresenceReply {
     let request = client.request(subject(actor), Vec::new().into());
     match tokio::time::timeout(within, request).await {

@@ -1,4 +1,4 @@
-//! Speaking: the `Bus` port on NATS.
+//! Publishing: the NATS implementation of the `Bus` port.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,13 +20,13 @@ use crate::recent::RecentMessages;
 use crate::repeat::{Outgoing, Repeater};
 use crate::{inquiry, presence};
 
-/// How many messages can wait to be handed to the client. A run has some 50; this is only full when the connection has
-/// been gone for long and the program goes on publishing.
-const QUEUE: usize = 1024;
-/// How long an actor may take to give a sign of life.
-const SIGN_OF_LIFE: Duration = Duration::from_millis(500);
+/// How many messages can be queued for the client. A run has about 50, so the queue only fills if the component keeps
+/// publishing during a long disconnection.
+const QUEUE_CAPACITY: usize = 1024;
+/// Timeout for a presence check.
+const PRESENCE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The bus on NATS. Cheap to clone; what was said is repeated until the stream has it for as long as a clone lives.
+/// The bus on NATS. Cheap to clone. While a clone is alive, messages are republished until the stream has stored them.
 #[derive(Clone, Debug)]
 pub struct NatsBus<C> {
     shared: Arc<Shared<C>>,
@@ -38,20 +38,20 @@ struct Shared<C> {
     source: String,
     client: Client,
     queue: mpsc::Sender<Outgoing>,
-    /// How many messages were said, and how many of them need nothing more.
-    said: AtomicU64,
+    /// How many messages were published, and how many of them need no further retries.
+    published: AtomicU64,
     settled: watch::Receiver<u64>,
     last_attempt: AtomicU64,
-    said_before: RecentMessages,
+    recent: RecentMessages,
 }
 
 impl<C: Clock> NatsBus<C> {
-    /// A bus on that connection; facts and records are stamped with the clock's time.
+    /// Creates a bus on `connection`. Facts and records are timestamped with `clock`.
     ///
     /// # Errors
-    /// When the client takes no subscription, which is only so once it is closed.
+    /// Fails if the client cannot subscribe, which only happens once it is closed.
     pub async fn new(connection: &Connection, clock: C) -> Result<Self> {
-        let (queue, outgoing) = mpsc::channel(QUEUE);
+        let (queue, outgoing) = mpsc::channel(QUEUE_CAPACITY);
         let (count, settled) = watch::channel(0);
         let repeater = Repeater::new(connection.client.clone(), outgoing, count).await?;
         tokio::spawn(repeater.run());
@@ -61,24 +61,24 @@ impl<C: Clock> NatsBus<C> {
                 source: connection.name.clone(),
                 client: connection.client.clone(),
                 queue,
-                said: AtomicU64::new(0),
+                published: AtomicU64::new(0),
                 settled,
                 last_attempt: AtomicU64::new(0),
-                said_before: RecentMessages::default(),
+                recent: RecentMessages::default(),
             }),
         })
     }
 
-    /// Waits until the stream has everything that was said before, or it is no longer repeated; false when it has not within `limit`. For
-    /// the end of a process, so that its last messages are kept.
+    /// Waits until every message published so far is stored in the stream or no longer retried. Returns false if that
+    /// takes longer than `limit`. Call it before exiting, so that the last messages are not lost.
     pub async fn settled_within(&self, limit: Duration) -> bool {
-        let said = self.shared.said.load(Ordering::Acquire);
+        let published = self.shared.published.load(Ordering::Acquire);
         let mut settled = self.shared.settled.clone();
-        let all = settled.wait_for(|settled| *settled >= said);
+        let all = settled.wait_for(|settled| *settled >= published);
         matches!(tokio::time::timeout(limit, all).await, Ok(Ok(_)))
     }
 
-    /// A number for a telling that has no count of its own; see `bloodraven_messages::v1`.
+    /// An attempt number for a message that has no counter of its own; see `bloodraven_messages::v1`.
     fn next_attempt(&self) -> u64 {
         let now = u64::try_from(self.shared.clock.now().inner().as_millisecond()).unwrap_or_default();
         let next = |last: u64| now.max(last.saturating_add(1));
@@ -98,34 +98,37 @@ impl<C: Clock> NatsBus<C> {
         let most = self.shared.client.max_payload();
         if payload.len() > most {
             return Err(failed(format!(
-                "it has {} bytes and the server takes {most}",
+                "the message is {} bytes and the server's limit is {most}",
                 payload.len()
             )));
         }
         let id = message.id();
-        let kept_as = self.shared.said_before.kept_as(message, Instant::now());
+        let stream_id = self.shared.recent.stream_id(message, Instant::now());
         let mut headers = HeaderMap::new();
-        headers.insert(NATS_MESSAGE_ID, HeaderValue::from(kept_as.to_string()));
+        headers.insert(NATS_MESSAGE_ID, HeaderValue::from(stream_id.to_string()));
         let outgoing = Outgoing {
             id,
             subject: message.subject().into(),
             headers,
             payload: payload.into(),
             outlives_revision: message.payload.kind() == Kind::Record,
-            may_rest: is_of_an_outage(&message.payload),
+            can_defer: is_outage_record(&message.payload),
         };
         self.shared.queue.try_send(outgoing).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => failed(format!("{QUEUE} messages wait for a connection already")),
+            mpsc::error::TrySendError::Full(_) => failed(format!(
+                "{QUEUE_CAPACITY} messages are already waiting for a connection"
+            )),
             mpsc::error::TrySendError::Closed(_) => failed("the connection is closed".to_owned()),
         })?;
-        self.shared.said.fetch_add(1, Ordering::Release);
+        self.shared.published.fetch_add(1, Ordering::Release);
         Ok(())
     }
 }
 
-/// Whether it is a record that was committed while writes stand still. Its commands are on their way already, and the program that carries
-/// one out reads the object; a dozen processes that read the record as well would only delay it.
-const fn is_of_an_outage(payload: &Payload) -> bool {
+/// Whether the payload is a record committed during the write outage. Its commands are already in flight, and the
+/// component that executes one reads the object itself. A dozen other processes reading the record would only slow that
+/// component down.
+const fn is_outage_record(payload: &Payload) -> bool {
     match payload {
         Payload::Record(record) => match record.planned_failover.phase {
             Phase::Draining
@@ -161,7 +164,7 @@ impl<C: Clock> Bus for NatsBus<C> {
     }
 
     async fn sign_of_life(&self, of: Actor<'_>) -> PresenceReply {
-        presence::ask(&self.shared.client, of, SIGN_OF_LIFE).await
+        presence::ask(&self.shared.client, of, PRESENCE_TIMEOUT).await
     }
 
     async fn check_cache(&self, inquiry: &CacheInquiry) -> Option<CacheObstacle> {

@@ -1,7 +1,7 @@
-//! What was said a moment ago: a record that waits has the same things said about it every two seconds, for hours.
+//! Deduplicates repeated messages. A waiting run can produce the same messages every two seconds for hours.
 //!
-//! All of it is heard, and the stream keeps it once: what is said again in the same words goes to the stream as a copy of the first
-//! message.
+//! Subscribers receive all of them, but the stream stores only the first: a repeat with the same payload is published
+//! with the first message's id.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -11,10 +11,10 @@ use bloodraven_messages::latest::{Message, MessageId, Payload};
 use bloodraven_types::{Revision, RunId};
 use tokio::time::Instant;
 
-/// For how long a message stands for those after it: less than the stream's window for duplicates, in which the first one has to be.
-const STANDS: Duration = Duration::from_secs(120);
-/// How many messages are remembered before the old ones are looked for.
-const MANY: usize = 256;
+/// How long repeats reuse a message's id. Must be shorter than the stream's duplicate window.
+const ID_REUSE_WINDOW: Duration = Duration::from_secs(120);
+/// The number of entries at which expired ones are pruned.
+const PRUNE_THRESHOLD: usize = 256;
 
 /// The latest message of each name about each state of a run.
 #[derive(Debug, Default)]
@@ -23,29 +23,29 @@ pub(crate) struct RecentMessages(Mutex<HashMap<(RunId, Revision, &'static str), 
 #[derive(Debug)]
 struct Sent {
     id: MessageId,
-    words: Payload,
+    payload: Payload,
     at: Instant,
 }
 
 impl RecentMessages {
-    /// The id by which the stream is to know the message: its own, or that of the message which it repeats.
-    pub(crate) fn kept_as(&self, message: &Message, now: Instant) -> MessageId {
+    /// The id under which the stream should store the message: its own, or that of the message it repeats.
+    pub(crate) fn stream_id(&self, message: &Message, now: Instant) -> MessageId {
         let id = message.id();
-        // The map is whole after every statement, so a thread that panicked leaves nothing half done.
+        // The map is consistent after every statement, so a poisoned lock is safe to use.
         let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if recent.len() >= MANY {
-            recent.retain(|_, sent| now.duration_since(sent.at) < STANDS);
+        if recent.len() >= PRUNE_THRESHOLD {
+            recent.retain(|_, sent| now.duration_since(sent.at) < ID_REUSE_WINDOW);
         }
         let state = (id.run_id, id.revision, id.name);
         if let Some(first) = recent.get(&state)
-            && first.words == message.payload
-            && now.duration_since(first.at) < STANDS
+            && first.payload == message.payload
+            && now.duration_since(first.at) < ID_REUSE_WINDOW
         {
             return first.id.clone();
         }
         let sent = Sent {
             id: id.clone(),
-            words: message.payload.clone(),
+            payload: message.payload.clone(),
             at: now,
         };
         recent.insert(state, sent);
@@ -81,12 +81,13 @@ mod tests {
         )
     }
 
-    /// The same words about the same state are a copy of the first message for two minutes; other words, and another state, are not.
+    /// The same payload for the same state reuses the first id for two minutes. A different payload or state gets its
+    /// own.
     #[test]
     fn the_same_words_are_kept_once() {
         let (recent, begin) = (RecentMessages::default(), Instant::now());
         let kept = |message: Message, after: u64| {
-            let id = recent.kept_as(&message, begin + Duration::from_secs(after));
+            let id = recent.stream_id(&message, begin + Duration::from_secs(after));
             (id == message.id(), id.attempt)
         };
         assert_eq!(kept(waiting(1, 1, "pdx lags"), 0), (true, 1));

@@ -1,4 +1,4 @@
-//! The feed of committed records: of each group the latest one only.
+//! The feed of committed records, which keeps only the latest record of each group.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,11 +7,11 @@ use bloodraven_messages::latest::Message;
 use bloodraven_types::GroupKey;
 use tokio::sync::Notify;
 
-/// How many groups can wait to be read at once; a group beyond that is left out until its next record.
-const MOST_GROUPS: usize = 10_000;
+/// How many groups can have an unread record. Beyond that, a group is skipped until its next record.
+const MAX_GROUPS: usize = 10_000;
 
-/// Committed records as they are announced. A record that was not read yet is replaced by a later one of its group.
-/// It is for warming up and for noticing that a run has moved on: an announcement can be lost, and none is kept.
+/// Committed records as they are announced. A newer record replaces an unread one of the same group. Use the feed only
+/// to warm up and to notice that a run has advanced: announcements can be lost and are not stored.
 #[derive(Clone, Debug, Default)]
 pub struct RecordFeed {
     shared: Arc<Shared>,
@@ -19,7 +19,7 @@ pub struct RecordFeed {
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// By group, and by whether the record is an emergency's: a group may have one of each.
+    /// Keyed by group and by whether the record is for an emergency failover. A group may have one of each.
     latest: Mutex<BTreeMap<(GroupKey, bool), Message>>,
     arrived: Notify,
 }
@@ -28,7 +28,8 @@ impl RecordFeed {
     /// The next record. Cancel safe. One reader only.
     pub async fn next(&self) -> Message {
         loop {
-            // `notify_one` keeps a permit when the reader does not wait, so that an arrival between the two lines is not missed.
+            // `notify_one` stores a permit if the reader is not waiting, so a record that arrives after this check is
+            // not missed.
             if let Some((_, message)) = self.lock().pop_first() {
                 return message;
             }
@@ -39,7 +40,7 @@ impl RecordFeed {
     pub(crate) fn put(&self, message: Message) {
         let mut latest = self.lock();
         let key = (message.about.group.clone(), message.payload.is_of_emergency());
-        if latest.len() < MOST_GROUPS || latest.contains_key(&key) {
+        if latest.len() < MAX_GROUPS || latest.contains_key(&key) {
             latest.insert(key, message);
         }
         drop(latest);
@@ -47,7 +48,7 @@ impl RecordFeed {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<(GroupKey, bool), Message>> {
-        // The map is whole after every statement, so a reader that panicked leaves nothing half done.
+        // The map is consistent after every statement, so a poisoned lock is safe to use.
         self.shared.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

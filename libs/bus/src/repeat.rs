@@ -1,7 +1,7 @@
-//! Repeating what was said, under the same id, until the stream has it.
+//! Republishes messages under the same id until the stream has stored them.
 //!
-//! A message is published once at once. When the stream's acknowledgement does not come (its leader was lost, the
-//! stream is gone, the connection is), the same message is published again: listeners and stream know it by its id.
+//! Each message is published immediately. If the stream does not acknowledge it (its leader, the stream or the
+//! connection was lost), it is published again. Subscribers and the stream deduplicate by id.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -18,37 +18,37 @@ use tracing::{debug, warn};
 use crate::connection::subscribe;
 use crate::error::Result;
 
-/// The pause before the first repetition; each further one is twice as long.
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-/// The longest pause. A lost leader is replaced within 4 to 8 s.
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-/// After this the message is given up: it was derived from the record again long since.
-const GIVE_UP: Duration = Duration::from_secs(60);
-/// How long a message that may rest does: longer than writes stand still in a planned failover.
-const REST: Duration = Duration::from_millis(500);
-/// How many messages can wait for an acknowledgement; later ones are still published, but once.
-const MOST_WAITING: usize = 4096;
+/// The delay before the first retry. It doubles after that.
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(250);
+/// The longest retry delay. A lost stream leader is replaced within 4 to 8 s.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// When retries stop. By then the message has long been derived from the record again.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a deferrable message is delayed: longer than the write outage of a planned failover.
+const DEFER_DELAY: Duration = Duration::from_millis(500);
+/// How many messages can await acknowledgement. Further ones are published once, without retries.
+const MAX_UNACKNOWLEDGED: usize = 4096;
 
-/// The header of a message that is published again. The process that receives it may not be the first: one that has ended meanwhile may
-/// have acted on an earlier copy.
+/// Marks a republished message. A process that has since exited may already have acted on an earlier copy.
 const REPETITION: &str = "Bloodraven-Repetition";
 
-/// Whether these are the headers of a message that is published again.
+/// Whether the headers mark a republished message.
 pub(crate) fn is_repetition(headers: Option<&HeaderMap>) -> bool {
     headers.is_some_and(|headers| headers.get(REPETITION).is_some())
 }
 
-/// A message on its way.
+/// A message to publish.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     pub(crate) id: MessageId,
     pub(crate) subject: Subject,
     pub(crate) headers: HeaderMap,
     pub(crate) payload: Bytes,
-    /// Whether it is still worth keeping when the run has moved on: a record is, a fact or command is not.
+    /// Whether the message is still useful after the run has advanced. True for records, false for facts and commands.
     pub(crate) outlives_revision: bool,
-    /// Whether no program waits for it: it is published a moment later, and still before any record that comes after it.
-    pub(crate) may_rest: bool,
+    /// Whether the message can be delayed briefly because no component waits for it. It still precedes any later
+    /// record.
+    pub(crate) can_defer: bool,
 }
 
 #[derive(Debug)]
@@ -67,10 +67,10 @@ pub(crate) struct Repeater {
     settled: watch::Sender<u64>,
     inbox: String,
     answers: Subscriber,
-    /// What rests, and until when.
-    resting: VecDeque<(Instant, Outgoing)>,
+    /// Deferred messages and when each is due.
+    deferred: VecDeque<(Instant, Outgoing)>,
     waiting: BTreeMap<u64, Waiting>,
-    /// Also how many messages were said.
+    /// Also the number of messages published so far.
     next_token: u64,
 }
 
@@ -89,29 +89,34 @@ impl Repeater {
             settled,
             inbox,
             answers,
-            resting: VecDeque::new(),
+            deferred: VecDeque::new(),
             waiting: BTreeMap::new(),
             next_token: 0,
         })
     }
 
-    /// Runs until every `NatsBus` of it is dropped and the stream has what they said, or it is given up.
+    /// Runs until every `NatsBus` handle is dropped and all their messages are stored or given up.
     pub(crate) async fn run(mut self) {
         let mut open = true;
         while open || !self.waiting.is_empty() {
-            let rested = self.resting.front().map(|(until, _)| *until);
-            let due = self.waiting.values().map(|waiting| waiting.due).chain(rested).min();
+            let deferred_until = self.deferred.front().map(|(until, _)| *until);
+            let due = self
+                .waiting
+                .values()
+                .map(|waiting| waiting.due)
+                .chain(deferred_until)
+                .min();
             tokio::select! {
                 message = self.queue.recv(), if open => match message {
                     Some(message) => self.take(message).await,
                     None => {
                         open = false;
-                        self.say_rested(true).await;
+                        self.flush_deferred(true).await;
                     }
                 },
-                Some(answer) = self.answers.next() => self.take_answer(&answer),
+                Some(answer) = self.answers.next() => self.handle_ack(&answer),
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
-                    self.say_rested(false).await;
+                    self.flush_deferred(false).await;
                     self.repeat_due().await;
                 }
             }
@@ -120,23 +125,23 @@ impl Repeater {
         }
     }
 
-    /// Records keep their order; a command or fact does not wait for one that rests.
+    /// Publishes or defers a message. Records stay in order; commands and facts do not wait for deferred records.
     async fn take(&mut self, message: Outgoing) {
-        if message.may_rest {
-            self.resting.push_back((Instant::now() + REST, message));
+        if message.can_defer {
+            self.deferred.push_back((Instant::now() + DEFER_DELAY, message));
             return;
         }
         if message.outlives_revision {
-            self.say_rested(true).await;
+            self.flush_deferred(true).await;
         }
-        self.say(message).await;
+        self.publish_and_track(message).await;
     }
 
-    /// Says what has rested long enough, or all that rests.
-    async fn say_rested(&mut self, all: bool) {
+    /// Publishes the deferred messages that are due, or all of them.
+    async fn flush_deferred(&mut self, all: bool) {
         let now = Instant::now();
-        while let Some((_, message)) = self.resting.pop_front_if(|(until, _)| all || *until <= now) {
-            self.say(message).await;
+        while let Some((_, message)) = self.deferred.pop_front_if(|(until, _)| all || *until <= now) {
+            self.publish_and_track(message).await;
         }
     }
 
@@ -144,26 +149,26 @@ impl Repeater {
         u64::try_from(self.waiting.len()).unwrap_or(u64::MAX)
     }
 
-    async fn say(&mut self, message: Outgoing) {
+    async fn publish_and_track(&mut self, message: Outgoing) {
         self.forget_superseded(&message.id);
         let token = self.next_token;
         self.next_token += 1;
         self.publish(token, &message).await;
-        if self.waiting.len() >= MOST_WAITING {
-            warn!(id = %message.id, "too many messages wait for the stream; this one is not repeated");
+        if self.waiting.len() >= MAX_UNACKNOWLEDGED {
+            warn!(id = %message.id, "too many unacknowledged messages; this one will not be retried");
             return;
         }
         let now = Instant::now();
         let waiting = Waiting {
             message,
             since: now,
-            pause: FIRST_PAUSE,
-            due: now + FIRST_PAUSE,
+            pause: INITIAL_RETRY_DELAY,
+            due: now + INITIAL_RETRY_DELAY,
         };
         self.waiting.insert(token, waiting);
     }
 
-    /// What was said about an earlier revision of the run would be refused by now.
+    /// Stops retrying messages about earlier revisions of the run, which receivers would now reject.
     fn forget_superseded(&mut self, by: &MessageId) {
         self.waiting.retain(|_, waiting| {
             let id = &waiting.message.id;
@@ -184,11 +189,11 @@ impl Repeater {
             .publish_with_reply_and_headers(subject.clone(), reply, headers.clone(), payload.clone())
             .await;
         if let Err(error) = published {
-            debug!(%error, id = %message.id, "could not publish; it is tried again");
+            debug!(%error, id = %message.id, "could not publish; retrying");
         }
     }
 
-    fn take_answer(&mut self, answer: &async_nats::Message) {
+    fn handle_ack(&mut self, answer: &async_nats::Message) {
         let token = answer
             .subject
             .rsplit('.')
@@ -205,20 +210,20 @@ impl Repeater {
     async fn repeat_due(&mut self) {
         let now = Instant::now();
         self.waiting.retain(|_, waiting| {
-            let kept = now.duration_since(waiting.since) < GIVE_UP;
+            let kept = now.duration_since(waiting.since) < RETRY_TIMEOUT;
             if !kept {
-                warn!(id = %waiting.message.id, "the stream did not take the message; it is given up");
+                warn!(id = %waiting.message.id, "the stream did not acknowledge the message; giving up");
             }
             kept
         });
-        // While there is no connection the client keeps what is published; more copies would only pile up there.
+        // While disconnected, the client buffers published messages, so retries would only pile up there.
         let connected = self.client.connection_state() == State::Connected;
         let mut due = Vec::new();
         for (token, waiting) in &mut self.waiting {
             if waiting.due <= now {
                 waiting.due = now + waiting.pause;
                 if connected {
-                    waiting.pause = waiting.pause.saturating_mul(2).min(LONGEST_PAUSE);
+                    waiting.pause = waiting.pause.saturating_mul(2).min(MAX_RETRY_DELAY);
                     waiting.message.headers.insert(REPETITION, "true");
                     due.push(*token);
                 }
@@ -236,7 +241,7 @@ impl Repeater {
 mod tests {
     use super::*;
 
-    /// Only what is published again says so.
+    /// Only republished messages carry the header.
     #[test]
     fn repetitions_are_told_from_first_copies() {
         let mut headers = HeaderMap::new();

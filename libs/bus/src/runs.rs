@@ -12,14 +12,14 @@ use crate::connection::Connection;
 use crate::error::{Error, Result};
 use crate::stream::STREAM;
 
-/// How long the next stored message may take; a stream that stalls must not hang a command line.
-const NEXT_MESSAGE: Duration = Duration::from_secs(5);
+/// Timeout for each stored message, so that a stalled stream cannot hang the CLI.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Everything that the stream still has about a run, in the order of the stream; about every run of the group when no
-/// run is named. Messages of other versions are left out.
+/// Reads all stored messages of a run in stream order, or of all the group's runs if `run_id` is `None`. Messages of
+/// other versions are skipped.
 ///
 /// # Errors
-/// When the stream cannot be read to its end.
+/// Fails if the stream cannot be read to the end.
 pub async fn read_run(connection: &Connection, group: &GroupKey, run_id: Option<RunId>) -> Result<Vec<Message>> {
     let failed = |action| {
         move |source| Error::Stream {
@@ -42,8 +42,8 @@ pub async fn read_run(connection: &Connection, group: &GroupKey, run_id: Option<
     let mut messages = messages.map_err(|error| failed("read it")(error.into()))?;
     let mut run = Vec::new();
     while pending > 0 {
-        let next = tokio::time::timeout(NEXT_MESSAGE, messages.next()).await;
-        let stalled = || "the next message did not come".into();
+        let next = tokio::time::timeout(READ_TIMEOUT, messages.next()).await;
+        let stalled = || "timed out waiting for the next message".into();
         let stored = next
             .ok()
             .flatten()
@@ -53,7 +53,7 @@ pub async fn read_run(connection: &Connection, group: &GroupKey, run_id: Option<
         match decode(Some(&stored.subject), &stored.payload) {
             Ok(message) if run_id.is_none_or(|id| id == message.about.run_id) => run.push(message),
             Ok(_) => {}
-            Err(error) => debug!(%error, subject = %stored.subject, "left out a message"),
+            Err(error) => debug!(%error, subject = %stored.subject, "skipped a message that cannot be decoded"),
         }
     }
     Ok(run)

@@ -1,4 +1,4 @@
-//! The stream that keeps what was said, for programs that missed it and for administrators.
+//! The stream that stores messages for components that missed them and for administrators.
 
 use std::time::Duration;
 
@@ -11,26 +11,26 @@ use tracing::{info, warn};
 use crate::connection::Connection;
 use crate::error::{Error, Result};
 
-/// How long a run can be read back. No program needs it that long; an administrator may look at a run days later.
+/// How long messages are retained. No component needs this long, but an administrator may inspect a run days later.
 const MAX_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
-/// A message is repeated under one id for a minute at most; the window is twice that and more.
+/// Messages are retried under one id for at most a minute. The window is more than twice that.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(180);
-/// A run takes some 50 messages of a few KB. This is room for some thousand runs, bounds a group that has messages without end, and fits
-/// the smallest volume that an administrator gives a server.
+/// A run has about 50 messages of a few KB. This holds a few thousand runs, limits a group that publishes endlessly,
+/// and fits the smallest volume that a server is likely to get.
 const MAX_BYTES: i64 = 256 * 1024 * 1024;
-/// How much of what is said of one group under one name is kept, the latest: a run needs a few of each, and no group that waits, or is
-/// flooded, pushes out the history of another.
+/// How many of the latest messages are kept per group and message name. A run needs only a few of each, and the limit
+/// keeps a waiting or flooded group from evicting another group's history.
 const MAX_PER_SUBJECT: i64 = 500;
-/// How many copies are kept when the cluster has as many servers.
+/// The number of stream replicas, if the cluster has enough servers.
 const REPLICAS: usize = 3;
 
-/// Makes the stream, or brings an existing one to what it should be. Can be repeated, and by many at once.
+/// Creates the stream or updates an existing one. Idempotent and safe to call concurrently.
 ///
-/// How often a server writes it to disk is for its own configuration to say. `sync_interval: always` belongs there: by default an
-/// acknowledged message may not survive a power loss (report B48). No run depends on it.
+/// Syncing to disk is a server setting. Set `sync_interval: always` there: by default an acknowledged message may not
+/// survive a power loss (report B48). No run depends on that.
 ///
 /// # Errors
-/// When JetStream does not answer, or refuses.
+/// Fails if JetStream does not respond or rejects the request.
 pub async fn ensure_stream(connection: &Connection) -> Result<()> {
     match connection.jetstream.get_stream(STREAM).await {
         Ok(stream) => adjust(connection, stream.cached_info()).await,
@@ -60,18 +60,18 @@ fn wanted(replicas: usize) -> Config {
 }
 
 async fn create(connection: &Connection) -> Result<()> {
-    // How many servers the cluster has is not told to a client; asking for the copies is the way to find out.
+    // Clients are not told the cluster size, so try the full replica count first.
     let created = match connection.jetstream.create_stream(wanted(REPLICAS)).await {
         Err(error) if lacks_servers(&error.kind()) => connection.jetstream.create_stream(wanted(1)).await,
         created => created,
     };
     let stream = created.map_err(|error| Error::Stream {
         stream: STREAM,
-        action: "make it",
+        action: "create it",
         source: Box::new(error),
     })?;
     let replicas = stream.cached_info().config.num_replicas;
-    info!(stream = STREAM, replicas, "made the stream");
+    info!(stream = STREAM, replicas, "created the stream");
     Ok(())
 }
 
@@ -87,8 +87,8 @@ fn lacks_servers(kind: &CreateStreamErrorKind) -> bool {
     .contains(&error.error_code())
 }
 
-/// Changes only what differs, and nothing that an administrator may have set on purpose, like more copies. A smaller limit would delete
-/// messages, so each limit stays what it is.
+/// Updates only what differs, and keeps settings that an administrator may have chosen, such as more replicas. Limits
+/// are never changed, because lowering one would delete messages.
 async fn adjust(connection: &Connection, info: &Info) -> Result<()> {
     let found = &info.config;
     let mut config = found.clone();
@@ -100,17 +100,17 @@ async fn adjust(connection: &Connection, info: &Info) -> Result<()> {
         let updated = connection.jetstream.update_stream(&config).await;
         updated.map_err(|error| Error::Stream {
             stream: STREAM,
-            action: "bring it up to date",
+            action: "update it",
             source: Box::new(error),
         })?;
     }
     if found.num_replicas < REPLICAS {
-        // A cluster that has grown since takes the further copies; any other refuses, and that is well.
+        // A cluster that has grown accepts the extra replicas. Any other rejects them, which is fine.
         config.num_replicas = REPLICAS;
         match connection.jetstream.update_stream(&config).await {
             Ok(_) => {}
             Err(error) if matches!(error.kind(), CreateStreamErrorKind::JetStream(_)) => {}
-            Err(error) => warn!(%error, stream = STREAM, "could not ask for more copies"),
+            Err(error) => warn!(%error, stream = STREAM, "could not increase the stream's replica count"),
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! One replica: every message once, nothing lost.
+//! Delivery to a single controller pod: every message is handled once and none is lost.
 
 #![allow(
     clippy::unwrap_used,
@@ -16,6 +16,7 @@ use async_nats::header::NATS_MESSAGE_ID;
 use bloodraven_bus::{Inbox, InboxOptions, NatsBus, Presence, STREAM, ensure_stream, read_run};
 use bloodraven_messages::latest::{Message, encode};
 use bloodraven_ports::{Actor, Bus as _, Clock as _, PresenceReply};
+use bloodraven_types::cache::{CacheInquiry, CacheObstacle, CacheObstacleKind};
 use bloodraven_types::fact::Waiting;
 use bloodraven_types::{Fact, Phase, WaitReason};
 use common::{
@@ -23,7 +24,7 @@ use common::{
 };
 use tokio::time::{Instant, timeout};
 
-/// How many messages a consumer still owes an outcome for, delivered or not.
+/// Counts a consumer's unacknowledged messages, whether delivered or not.
 async fn owed(connection: &bloodraven_bus::Connection, durable: &str) -> u64 {
     let info = until_ok("the consumer is read", || async {
         let stream = connection
@@ -45,8 +46,9 @@ async fn until_nothing_owed(connection: &bloodraven_bus::Connection, durable: &s
     }
 }
 
-/// The stream and the consumer are what they are said to be, read back from the server: three copies, and an ack wait
-/// that no back-off overrides. Making them twice changes nothing. report: B50
+/// The server reports a stream with three replicas and a consumer whose ack wait no back-off overrides, and creating
+/// them again changes nothing.
+/// report: B50
 #[tokio::test(flavor = "multi_thread")]
 async fn stream_and_consumer_read_back() {
     let lab = common::lab("bus-config").await;
@@ -64,7 +66,7 @@ async fn stream_and_consumer_read_back() {
     assert_eq!(config.inactive_threshold, Duration::ZERO);
     assert_eq!(stream.cached_info().config.max_age, Duration::from_secs(7 * 24 * 3600));
 
-    // The first release made it without this limit, which would delete messages that are there.
+    // The first release created the stream without this limit, and adding it would delete existing messages.
     let unlimited = async_nats::jetstream::stream::Config {
         max_messages_per_subject: -1,
         ..stream.cached_info().config.clone()
@@ -78,8 +80,9 @@ async fn stream_and_consumer_read_back() {
     assert_eq!(kept.cached_info().config.max_messages_per_subject, -1);
 }
 
-/// Copies of one message, on the subject and from the stream, reach the handler once, and all are acknowledged; a
-/// message that is handled is not handled again when the stream delivers it once more. report: B50 report: B52
+/// Duplicates of a message, from the subject and from the stream, reach the handler only once, during and after
+/// handling, and are all acknowledged.
+/// report: B50 report: B52
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_are_handled_once() {
     let lab = common::lab("bus-copies").await;
@@ -89,7 +92,7 @@ async fn copies_are_handled_once() {
     let now = TestClock::new().now().whole_seconds();
     let message = Message::command("test", now, run_of("orders", 3), 1, command());
     for copy in 0..5 {
-        // Another header id each time, so that the stream keeps all five.
+        // Use a different header id each time, so that the stream keeps all five.
         let mut headers = async_nats::HeaderMap::new();
         headers.insert(NATS_MESSAGE_ID, format!("copy-{copy}"));
         let bytes = encode(&message).unwrap();
@@ -115,7 +118,7 @@ async fn copies_are_handled_once() {
     );
 }
 
-/// A message is acted on before the stream has it: the first step of a run does not wait for an acknowledgement.
+/// A message is handled without waiting for the stream's acknowledgement, so the first step of a run is not delayed.
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_are_acted_on_at_once() {
     let lab = common::lab("bus-at-once").await;
@@ -136,7 +139,7 @@ async fn messages_are_acted_on_at_once() {
     until_nothing_owed(&connection, "at-once").await;
 }
 
-/// A message that takes longer than the ack wait is not delivered again meanwhile. report: B50
+/// A message whose handling outlasts the ack wait is not redelivered meanwhile. report: B50
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_step_is_not_repeated() {
     let lab = common::lab("bus-long").await;
@@ -155,7 +158,7 @@ async fn a_long_step_is_not_repeated() {
     until_nothing_owed(&connection, "long").await;
 }
 
-/// What a handler puts off comes back after that time, and what it drops comes back soon.
+/// A deferred message is redelivered after its delay, and a dropped delivery is redelivered too.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_put_off_comes_back() {
     let lab = common::lab("bus-later").await;
@@ -172,8 +175,7 @@ async fn what_is_put_off_comes_back() {
     until_nothing_owed(&connection, "later").await;
 }
 
-/// A process that is killed while it handles a message loses nothing: the next one gets the message from the stream,
-/// marked as delivered before.
+/// When a process is killed while handling a message, its successor gets the message from the stream as a redelivery.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_handlers_message_comes_again() {
     let lab = common::lab("bus-kill").await;
@@ -188,7 +190,7 @@ async fn a_killed_handlers_message_comes_again() {
     until_consumer(&connection, "killed").await;
     bus.give(&run_of("orders", 1), 1, command()).await.unwrap();
     until("the first has begun", || journal.begun("orders") == [1]).await;
-    // Only what the consumer has delivered is delivered *again*.
+    // Only a message that the consumer has already delivered counts as redelivered.
     until_ok("the stream has delivered it", || async {
         let stream = connection
             .jetstream()
@@ -211,8 +213,8 @@ async fn a_killed_handlers_message_comes_again() {
     until_nothing_owed(&connection, "killed").await;
 }
 
-/// Two facts of one name at one revision are two messages, and the stream tells the run in the order it was told; what is said again in
-/// the same words it tells once.
+/// The stream returns a run's messages in order, keeping distinct facts of the same name and revision and storing
+/// identical repeats once.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_reads_back() {
     let lab = common::lab("bus-runs").await;
@@ -235,8 +237,8 @@ async fn a_run_reads_back() {
     assert_eq!(nothing, []);
 }
 
-/// Records of the time in which writes stand still can wait: they come after the commands, in their order, and before the record
-/// that follows.
+/// Records published during the write outage are deferred: they are stored after the commands, in order, and before the
+/// next record.
 #[tokio::test(flavor = "multi_thread")]
 async fn records_of_an_outage_rest() {
     let lab = common::lab("bus-rest").await;
@@ -269,7 +271,7 @@ async fn records_of_an_outage_rest() {
     assert_eq!(told, expected);
 }
 
-/// A clone of the bus in each of several tasks numbers its tellings without a clash.
+/// Clones of the bus in concurrent tasks never assign the same id to two facts.
 #[tokio::test(flavor = "multi_thread")]
 async fn tellings_never_share_an_id() {
     let lab = common::lab("bus-ids").await;
@@ -300,8 +302,9 @@ async fn tellings_never_share_an_id() {
     );
 }
 
-/// A group that cannot be read: its facts are put off for ever, hundreds of them wait in the stream, and more are told all the time. What
-/// another group missed comes all the same, and what is put off comes back. spec: X-ORD-01, PF-DUR-13
+/// An unreadable group, with hundreds of messages that are deferred forever, does not keep another group's missed
+/// message from being delivered, and its own messages are still redelivered.
+/// spec: X-ORD-01, PF-DUR-13
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_that_cannot_be_read_holds_up_no_other() {
     let lab = common::lab("bus-stuck").await;
@@ -332,7 +335,7 @@ async fn a_group_that_cannot_be_read_holds_up_no_other() {
     }
 }
 
-/// What is asked for every two seconds while it waits is heard every time, and leaves the history to the runs.
+/// A command that is repeated during a wait is delivered every time but stored only once.
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_costs_no_history() {
     let lab = common::lab("bus-waiting").await;
@@ -350,8 +353,8 @@ async fn waiting_costs_no_history() {
     assert_eq!(run.iter().map(|message| message.attempt).collect::<Vec<_>>(), [1]);
 }
 
-/// Announced records come on the feed, of each group the latest; commands come beside it. A group without a run has
-/// nothing to announce.
+/// The record feed delivers each group's latest record, separately from commands, and a group without a run announces
+/// nothing.
 #[tokio::test(flavor = "multi_thread")]
 async fn records_are_fed_the_latest_of_each_group() {
     let lab = common::lab("bus-records").await;
@@ -369,7 +372,7 @@ async fn records_are_fed_the_latest_of_each_group() {
     }
     bus.give(&run_of("orders", 3), 1, command()).await.unwrap();
     inbox.next().await.unwrap().done();
-    // Records and commands are two subscriptions, so only the order within the feed is promised.
+    // Records and commands use separate subscriptions, so only the order within the feed is guaranteed.
     let mut latest = BTreeMap::new();
     let last = BTreeMap::from([("carts".to_owned(), 7), ("orders".to_owned(), 3)]);
     while latest != last {
@@ -387,7 +390,7 @@ async fn records_are_fed_the_latest_of_each_group() {
     assert_eq!(story.len(), 4);
 }
 
-/// A manager that has not looked yet is told from one that is gone. spec: PF-ADM-12
+/// A topology manager that is not ready yet is distinguished from an absent one. spec: PF-ADM-12
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manager_that_is_not_ready_says_so() {
     let lab = common::lab("bus-signs").await;
@@ -403,4 +406,24 @@ async fn a_manager_that_is_not_ready_says_so() {
         bus.sign_of_life(Actor::TopologyManager(&group))
     );
     assert_eq!(sign, PresenceReply::NotReady);
+}
+
+/// A cache check that takes longer than the client's request timeout still delivers its obstacle. spec: X-CCH-02
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_cache_check_is_waited_for() {
+    let lab = common::lab("bus-inquiry").await;
+    let (connection, bus) = speaker(&lab).await;
+    let obstacle = || CacheObstacle::new(CacheObstacleKind::Lasting, "the cache is unreachable");
+    let answering = bloodraven_bus::answer_caches(&connection, |_| async move {
+        // As long as the probe of an unreachable cache takes.
+        tokio::time::sleep(Duration::from_millis(2500)).await;
+        Some(obstacle())
+    });
+    let inquiry = CacheInquiry::new(&run_of("orders", 1).group, &"iad".into(), &"pdx".into(), false);
+    // The subscription is sent first, on the same connection.
+    tokio::select! {
+        biased;
+        ended = answering => panic!("{ended:?}"),
+        reported = bus.check_cache(&inquiry) => assert_eq!(reported, Some(obstacle())),
+    }
 }

@@ -1,4 +1,4 @@
-//! The bus loses its memory, its leader, its servers: what is said is heard, and everything comes back by itself.
+//! The bus loses its data, its leader or its servers: messages are still delivered, and it recovers automatically.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -16,7 +16,7 @@ use bloodraven_types::fact::Lagging;
 use common::{command, connection, options, run_of, speaker, until, until_consumer, until_ok};
 use tokio::time::{Instant, timeout};
 
-/// What the stream has of a group, once that is `at_least` messages: the server that answers may still be catching up.
+/// Returns a group's stored messages once there are `at_least`. The responding server may still be catching up.
 async fn kept(connection: &Connection, group: &str, at_least: usize) -> Vec<Message> {
     let group = run_of(group, 1).group;
     until_ok("the stream is read", || async {
@@ -27,8 +27,8 @@ async fn kept(connection: &Connection, group: &str, at_least: usize) -> Vec<Mess
     .await
 }
 
-/// The stream, and with it every consumer, is deleted under running binaries: what is said meanwhile is heard at once,
-/// stream and consumer are made again, and a message that was handled does not come again from the new stream.
+/// When the stream and its consumers are deleted, new messages are still delivered immediately, both are recreated, and
+/// no handled message is delivered again.
 /// spec: X-BUS-01 report: B55
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_stream_comes_back() {
@@ -43,13 +43,13 @@ async fn a_deleted_stream_comes_back() {
     assert!(bus.settled_within(common::PATIENCE).await);
     until_ok("the stream is deleted", || connection.jetstream().delete_stream(STREAM)).await;
 
-    // Said while there is no stream: the sequence numbers start again, the ids do not.
+    // Publish while there is no stream. Sequence numbers restart, but message ids do not.
     let said = Instant::now();
     bus.give(&run_of("orders", 1), 6, command()).await.unwrap();
     let delivery = timeout(common::PATIENCE, inbox.next()).await.unwrap().unwrap();
     assert!(said.elapsed() < Duration::from_secs(1), "{:?}", said.elapsed());
     assert_eq!(delivery.message().attempt, 6);
-    // What is put off does not depend on the stream either.
+    // Deferring a message does not depend on the stream either.
     delivery.later(Duration::from_millis(200));
     let again = timeout(common::PATIENCE, inbox.next()).await.unwrap().unwrap();
     assert_eq!(again.message().attempt, 6);
@@ -65,7 +65,7 @@ async fn a_deleted_stream_comes_back() {
     );
 }
 
-/// A consumer that is deleted under a running binary comes back, and the binary misses nothing.
+/// A binary whose consumer is deleted misses no message.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_consumer_comes_back() {
     let lab = common::lab("bus-consumer").await;
@@ -84,8 +84,8 @@ async fn a_deleted_consumer_comes_back() {
     delivery.done();
 }
 
-/// With two of three servers dead there is no stream to acknowledge anything. The program that tells a fact is not held
-/// up by that, its listener hears it at once, and the stream has it, once, when the servers are back.
+/// With two of three servers down, publishing does not block, the subscriber receives each fact immediately, and the
+/// stream stores each fact once after the servers return.
 /// report: B48 report: B53
 #[tokio::test(flavor = "multi_thread")]
 async fn no_program_waits_for_a_stream_without_leader() {
@@ -137,7 +137,7 @@ async fn no_program_waits_for_a_stream_without_leader() {
     );
 }
 
-/// Servers that stand still keep their sockets open, and still do not count as answering until they go on. report: B53
+/// Frozen servers do not count as connected until they resume, even though their sockets stay open. report: B53
 #[tokio::test(flavor = "multi_thread")]
 async fn frozen_servers_do_not_count_as_connected() {
     let lab = common::lab("bus-frozen").await;
@@ -154,8 +154,9 @@ async fn frozen_servers_do_not_count_as_connected() {
     until("connected again", || connection.is_connected()).await;
 }
 
-/// Every server is killed and started again: the connection, the subscriptions and the consumer are back, and what was
-/// said meanwhile is heard, once. report: B54
+/// After all servers restart, the connection, subscriptions and consumer recover, and a message published meanwhile is
+/// delivered once.
+/// report: B54
 #[tokio::test(flavor = "multi_thread")]
 async fn everything_resumes_after_a_restart_of_all_servers() {
     let lab = common::lab("bus-restart").await;
@@ -191,7 +192,7 @@ async fn everything_resumes_after_a_restart_of_all_servers() {
     );
 }
 
-/// What a later revision of a run says replaces what the stream has not taken of an earlier one.
+/// Messages of a run's later revision supersede those of an earlier one that the stream has not stored yet.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_the_run_has_left_behind_is_not_repeated() {
     let lab = common::lab("bus-superseded").await;

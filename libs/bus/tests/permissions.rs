@@ -1,4 +1,4 @@
-//! The shipped permissions on real servers: every program can do its part, and no other's.
+//! The shipped NATS permissions on real servers: each component can do its own job and no other's.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -34,7 +34,7 @@ fn password(lab: &Lab, part: &Part) -> String {
     lab.credentials().nats_users[&part.password_variable()].clone()
 }
 
-/// A program's connection, as the program makes it.
+/// Connects as a component does.
 async fn program(lab: &Lab, program: &str, password: Password) -> Connection {
     let options = BusOptions {
         urls: lab
@@ -54,7 +54,7 @@ async fn program(lab: &Lab, program: &str, password: Password) -> Connection {
     connection
 }
 
-/// What the server says to a user who publishes to a subject: nothing within a round trip, or its refusal.
+/// Publishes to a subject as a user and returns the server's rejection, if any.
 async fn refusal(lab: &Lab, part: &Part, subject: &str, payload: &[u8]) -> Option<String> {
     let (told, mut errors) = mpsc::unbounded_channel();
     let client = async_nats::ConnectOptions::new()
@@ -75,7 +75,7 @@ async fn refusal(lab: &Lab, part: &Part, subject: &str, payload: &[u8]) -> Optio
         .await
         .unwrap();
     client.flush().await.unwrap();
-    // A subject that no program may use: its refusal comes after that of the one before.
+    // No component may use this subject, so its rejection marks the end of any errors for the previous publish.
     client.publish("forbidden", "".into()).await.unwrap();
     let first = tokio::time::timeout(PATIENCE, errors.recv()).await.unwrap().unwrap();
     let ServerError::Other(first) = first else {
@@ -84,8 +84,8 @@ async fn refusal(lab: &Lab, part: &Part, subject: &str, payload: &[u8]) -> Optio
     (!first.contains("forbidden")).then_some(first)
 }
 
-/// A command and a fact pass from their own programs alone: every other key, and a client without one, is refused by the server, and what
-/// they have tried makes nothing act. The programs meanwhile do all of their part.
+/// The server accepts a command or fact only from the component that owns it and rejects other users and anonymous
+/// clients, while the owners can do their whole job.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_program_can_speak_for_another() {
     let lab = lab("permissions").await;
@@ -103,7 +103,7 @@ async fn no_program_can_speak_for_another() {
         ..options("topology-manager")
     };
     let mut commands = Inbox::open(&manager, commands).await.unwrap();
-    // What is said before a program has its consumer may be lost to it.
+    // A component may miss messages published before its consumer exists.
     until_consumer(&writer, "status-writer").await;
     until_consumer(&manager, "topology-manager").await;
 
@@ -163,7 +163,7 @@ async fn no_program_can_speak_for_another() {
     let mut presence = Presence::of(&manager, Actor::TopologyManager(&group)).await.unwrap();
     let answering = async { while presence.answer(true, &clock).await {} };
     let asking = async {
-        // The servers tell each other of a subscription in their own time.
+        // Subscriptions propagate between the servers asynchronously.
         while !matches!(
             bus.sign_of_life(Actor::TopologyManager(&group)).await,
             PresenceReply::Ready(Some(_))
@@ -186,7 +186,7 @@ async fn no_program_can_speak_for_another() {
     facts.close().await;
 }
 
-/// When a password is replaced at the servers, a program comes back as soon as it has the new one, without a restart.
+/// After a password rotation on the servers, a component reconnects with the new password without a restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replaced_password_is_used_by_the_next_connection() {
     let lab = lab("rotation").await;

@@ -1,4 +1,4 @@
-//! The port on real servers.
+//! The implementation of the `Cache` port for real servers.
 
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheTaken, CacheTakeover, TakeoverError};
 use bloodraven_types::cache::{CacheEngine, CacheReport};
@@ -15,14 +15,14 @@ pub struct RedisCache {
 }
 
 impl RedisCache {
-    /// No connection yet.
+    /// Creates a client. Connections are opened on first use.
     pub fn new(options: CacheOptions, passwords: CachePasswords) -> Self {
         Self {
             connections: Connections::new(options, passwords),
         }
     }
 
-    /// Keeps the connection warm if the server answered on it.
+    /// Returns the connection to the pool if the server responded on it.
     fn finish<T>(&self, connection: Connection, answer: Result<T, CacheError>) -> Result<T, CacheError> {
         match answer {
             Ok(_) | Err(CacheError::Refused { .. } | CacheError::Loading { .. }) => self.connections.put(connection),
@@ -39,16 +39,16 @@ impl RedisCache {
 /// the data and the offset.
 async fn replicate_from(connection: &mut Connection, master: &CacheAddress) -> Result<(), CacheError> {
     let replicaof = |port: u16| cmd("REPLICAOF").arg(&master.host).arg(port).to_owned();
-    let reply = connection.ask(&replicaof(master.port), "REPLICAOF").await?;
+    let reply = connection.query(&replicaof(master.port), "REPLICAOF").await?;
     if !observe::text(&reply).is_some_and(|reply| reply.contains("Already connected")) {
         return Ok(());
     }
-    let role = connection.ask(&cmd("ROLE"), "ROLE").await?;
+    let role = connection.query(&cmd("ROLE"), "ROLE").await?;
     let state = role.as_sequence().and_then(|fields| observe::text(fields.get(3)?));
     if state.as_deref() == Some("connecting") {
         let mut commands = Pipeline::new();
         commands.add_command(replicaof(0)).add_command(replicaof(master.port));
-        connection.ask_all(&commands, "REPLICAOF").await?;
+        connection.query_all(&commands, "REPLICAOF").await?;
     }
     Ok(())
 }
@@ -67,7 +67,7 @@ impl Cache for RedisCache {
 
     async fn is_online(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<bool, CacheError> {
         let seen = self.observe(master).await?;
-        // Dragonfly's takeover runs over the replica's own connection, however the master lists that.
+        // Dragonfly's takeover uses the replica's own connection, so the master's replica list does not matter.
         Ok(seen.engine == CacheEngine::Dragonfly
             || takeover::listed(&self.connections, replica, &seen)
                 .await
@@ -81,7 +81,7 @@ impl Cache for RedisCache {
     async fn follow(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<(), CacheError> {
         self.connections.allowed(master)?;
         let mut connection = self.connections.take(replica).await?;
-        self.connections.set_replication_login(&mut connection).await?;
+        self.connections.set_replication_credentials(&mut connection).await?;
         let answer = replicate_from(&mut connection, master).await;
         self.finish(connection, answer)
     }
@@ -92,8 +92,8 @@ impl Cache for RedisCache {
             self.connections.put(connection);
             return self.follow(replica, master).await;
         }
-        // Valkey and Redis ignore a REPLICAOF that names their current master. Neither end of a silent connection would learn that the
-        // other has closed it, so both do.
+        // Valkey and Redis ignore a `REPLICAOF` that names their current master. Neither end of a stalled connection
+        // would notice the other closing it, so both ends close it.
         if let Some(listed) = takeover::listed(&self.connections, replica, &seen).await {
             clients::kill_replica(&mut connection, &listed.host).await?;
         }
@@ -107,7 +107,7 @@ impl Cache for RedisCache {
         let mut connection = self.connections.take(replica).await?;
         let mut command = cmd("REPLICAOF");
         command.arg("NO").arg("ONE");
-        let answer = connection.ask(&command, "REPLICAOF NO ONE").await;
+        let answer = connection.query(&command, "REPLICAOF NO ONE").await;
         self.finish(connection, answer).map(drop)
     }
 
@@ -124,7 +124,7 @@ impl Cache for RedisCache {
         let (mut connection, seen) = observe::connect(&self.connections, at).await?;
         let answer = match seen.engine {
             CacheEngine::Dragonfly => clients::kill_each(&mut connection, |client| client.is_stalled()).await,
-            // They buffer replies, so no client can block their failover.
+            // These engines buffer replies, so no client can block their failover.
             CacheEngine::Valkey | CacheEngine::Redis => Ok(0),
         };
         self.finish(connection, answer)

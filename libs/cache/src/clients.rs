@@ -1,4 +1,4 @@
-//! Disconnecting clients. Valkey and Redis do it by type; Dragonfly only one by one.
+//! Disconnects clients: by type on Valkey and Redis, and individually on Dragonfly.
 
 use std::net::SocketAddr;
 
@@ -22,7 +22,7 @@ impl<'a> Client<'a> {
             .find_map(|field| field.strip_prefix(name)?.strip_prefix('='))
     }
 
-    /// Whether it belongs to replication: a replica's connection, or this server's link to its master.
+    /// Whether this is a replication connection: from a replica, or to this server's master.
     fn is_replication(self) -> bool {
         let name = self.field("name").unwrap_or_default();
         name.starts_with("repl_ctrl_")
@@ -40,7 +40,7 @@ impl<'a> Client<'a> {
 pub(crate) async fn local_address(connection: &mut Connection) -> Result<Option<SocketAddr>, CacheError> {
     let mut command = cmd("CLIENT");
     command.arg("INFO");
-    let line = text(&connection.ask(&command, "CLIENT INFO").await?).unwrap_or_default();
+    let line = text(&connection.query(&command, "CLIENT INFO").await?).unwrap_or_default();
     Ok(Client(&line).field("laddr").and_then(|address| address.parse().ok()))
 }
 
@@ -48,15 +48,16 @@ pub(crate) async fn local_address(connection: &mut Connection) -> Result<Option<
 pub(crate) async fn kill_type(connection: &mut Connection, kind: &str) -> Result<u64, CacheError> {
     let mut command = cmd("CLIENT");
     command.arg("KILL").arg("TYPE").arg(kind).arg("SKIPME").arg("yes");
-    let answer = connection.ask(&command, "CLIENT KILL TYPE").await?;
+    let answer = connection.query(&command, "CLIENT KILL TYPE").await?;
     number(&answer).ok_or_else(|| malformed(connection, "CLIENT KILL TYPE", format!("{answer:?}")))
 }
 
-/// Disconnects the replicas at `host` from a Valkey or Redis; all replicas if `host` is an announced name and no connection's address.
+/// Disconnects the replicas at `host` from a Valkey or Redis server. Disconnects all replicas if `host` is an announced
+/// name that matches no connection's address.
 pub(crate) async fn kill_replica(connection: &mut Connection, host: &str) -> Result<(), CacheError> {
     let mut command = cmd("CLIENT");
     command.arg("LIST").arg("TYPE").arg("REPLICA");
-    let list = text(&connection.ask(&command, "CLIENT LIST").await?).unwrap_or_default();
+    let list = text(&connection.query(&command, "CLIENT LIST").await?).unwrap_or_default();
     let addresses = list.lines().filter_map(|line| Client(line).field("addr"));
     let is_at_host = |address: &&str| {
         address
@@ -70,17 +71,17 @@ pub(crate) async fn kill_replica(connection: &mut Connection, host: &str) -> Res
     if kills.is_empty() {
         return kill_type(connection, "REPLICA").await.map(drop);
     }
-    connection.ask_all(&kills, "CLIENT KILL ADDR").await.map(drop)
+    connection.query_all(&kills, "CLIENT KILL ADDR").await.map(drop)
 }
 
-/// Disconnects the other ordinary clients of a Dragonfly for which `is_chosen` holds. Returns how many.
+/// Disconnects the other application clients of a Dragonfly server for which `is_chosen` holds. Returns how many.
 pub(crate) async fn kill_each(
     connection: &mut Connection,
     is_chosen: fn(Client<'_>) -> bool,
 ) -> Result<u64, CacheError> {
     let mut listing = Pipeline::new();
     listing.cmd("CLIENT").arg("ID").cmd("CLIENT").arg("LIST");
-    let answers = connection.ask_all(&listing, "CLIENT LIST").await?;
+    let answers = connection.query_all(&listing, "CLIENT LIST").await?;
     let Some((own, list)) = answers.first().and_then(number).zip(answers.get(1).and_then(text)) else {
         return Err(malformed(connection, "CLIENT LIST", "no ID or no list".to_owned()));
     };
@@ -90,10 +91,11 @@ pub(crate) async fn kill_each(
         for id in batch {
             kills.cmd("CLIENT").arg("KILL").arg("ID").arg(id);
         }
-        for answer in connection.ask_each(&kills, "CLIENT KILL ID").await? {
+        for answer in connection.query_each(&kills, "CLIENT KILL ID").await? {
             match answer {
                 Ok(count) => killed += number(&count).unwrap_or(0),
-                // A connection to the administrative port cannot be killed from the client port, and is no application's.
+                // An admin-port connection cannot be killed from the client port, and does not belong to an
+                // application.
                 Err(CacheError::Refused { detail, .. }) if detail.contains("admin client") => {}
                 Err(error) => return Err(error),
             }

@@ -1,4 +1,5 @@
-//! Connections: opened and authenticated within a bound, kept warm while they are sound, thrown away when they are not.
+//! The connection pool. Connections are opened and authenticated with a timeout, reused while healthy, and otherwise
+//! discarded.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,7 +18,7 @@ use crate::options::{CacheLogin, CacheOptions, CachePasswords, CacheTls};
 /// The user that `AUTH` logs in as when it is given only a password.
 const DEFAULT_USER: &str = "default";
 
-/// Opens connections and keeps one warm to each server.
+/// Opens connections and keeps one idle connection to each server.
 #[derive(Clone)]
 pub(crate) struct Connections {
     options: Arc<CacheOptions>,
@@ -46,10 +47,11 @@ impl Connections {
         &self.options
     }
 
-    /// Gives a server the group's credentials for replication, unless it has an account of its own for that.
+    /// Sets the group's credentials as a server's replication credentials, unless the server has its own replication
+    /// account.
     ///
-    /// An administrator who forbids `CONFIG` has configured the server, so a refusal is no error.
-    pub(crate) async fn set_replication_login(&self, connection: &mut Connection) -> Result<(), CacheError> {
+    /// A rejected `CONFIG` is not an error: an administrator who forbids the command has configured the server already.
+    pub(crate) async fn set_replication_credentials(&self, connection: &mut Connection) -> Result<(), CacheError> {
         let Some(login) = self.passwords.get(&connection.address.group) else {
             return Ok(());
         };
@@ -60,7 +62,7 @@ impl Connections {
             .cmd("CONFIG")
             .arg("GET")
             .arg("masterauth");
-        let answers = connection.ask_each(&read, "CONFIG GET").await?;
+        let answers = connection.query_each(&read, "CONFIG GET").await?;
         let [Ok(user), Ok(password)] = answers.as_slice() else {
             return Ok(());
         };
@@ -82,25 +84,25 @@ impl Connections {
             .arg("SET")
             .arg("masterauth")
             .arg(login.password.expose_secret());
-        connection.ask_each(&write, "CONFIG SET masterauth").await.map(drop)
+        connection.query_each(&write, "CONFIG SET masterauth").await.map(drop)
     }
 
-    /// Whether the spec may lead there: what listens there gets the group's password.
+    /// Checks the address against the allowed hosts, because the server there receives the group's password.
     pub(crate) fn allowed(&self, address: &CacheAddress) -> Result<(), CacheError> {
         let refused = self.options.allowed_hosts.check(&address.host);
         refused.map_err(|refused| CacheError::Silent {
             site: address.site.clone(),
-            detail: format!("it is not asked: {refused}"),
+            detail: format!("not connecting: {refused}"),
         })
     }
 
-    /// The warm connection, if there is one.
+    /// The idle connection, if there is one.
     pub(crate) fn warm(&self, address: &CacheAddress) -> Option<Connection> {
         let inner = self.lock().remove(address)?;
         Some(self.connection(address, inner))
     }
 
-    /// The warm connection, or a new one.
+    /// The idle connection, or a new one.
     pub(crate) async fn take(&self, address: &CacheAddress) -> Result<Connection, CacheError> {
         match self.warm(address) {
             Some(connection) => Ok(connection),
@@ -108,7 +110,7 @@ impl Connections {
         }
     }
 
-    /// A connection of its own, for a command whose answer may take long.
+    /// Opens a new connection, for example for a slow command.
     pub(crate) async fn open(&self, address: &CacheAddress) -> Result<Connection, CacheError> {
         self.allowed(address)?;
         let timeout = self.options.connect_timeout;
@@ -118,19 +120,19 @@ impl Connections {
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(timeout))
             .set_response_timeout(Some(self.options.command_timeout));
-        // The client's own bound does not cover the greeting; this one does.
+        // The client library's timeout does not cover the handshake, so an outer timeout does.
         let opening = client.get_multiplexed_async_connection_with_config(&config);
         match tokio::time::timeout(timeout, opening).await {
             Ok(Ok(inner)) => Ok(self.connection(address, inner)),
             Ok(Err(error)) => Err(failed(address, "connect", &error)),
             Err(_elapsed) => Err(CacheError::Silent {
                 site: address.site.clone(),
-                detail: format!("no connection to {address} within {timeout:?}"),
+                detail: format!("cannot connect to {address} within {timeout:?}"),
             }),
         }
     }
 
-    /// Keeps a sound connection warm.
+    /// Returns a healthy connection to the pool.
     pub(crate) fn put(&self, connection: Connection) {
         self.lock().insert(connection.address, connection.inner);
     }
@@ -188,13 +190,13 @@ impl Connections {
 }
 
 impl Connection {
-    /// Sends a command and waits for its answer, as long as any command.
-    pub(crate) async fn ask(&mut self, command: &Cmd, shown: &str) -> Result<Value, CacheError> {
-        self.ask_within(command, shown, self.timeout).await
+    /// Sends a command and waits for the reply with the default timeout.
+    pub(crate) async fn query(&mut self, command: &Cmd, shown: &str) -> Result<Value, CacheError> {
+        self.query_within(command, shown, self.timeout).await
     }
 
-    /// Sends a command and waits so long for its answer.
-    pub(crate) async fn ask_within(
+    /// Sends a command and waits up to `within` for the reply.
+    pub(crate) async fn query_within(
         &mut self,
         command: &Cmd,
         shown: &str,
@@ -204,19 +206,19 @@ impl Connection {
         self.inner.set_response_timeout(within);
         let answer = tokio::time::timeout(within, self.inner.send_packed_command(command)).await;
         match answer {
-            Ok(Ok(value)) => self.sound(value, shown),
+            Ok(Ok(value)) => self.check_reply(value, shown),
             Ok(Err(error)) => Err(failed(&self.address, shown, &error)),
-            Err(_elapsed) => Err(self.late(shown, within)),
+            Err(_elapsed) => Err(self.timeout_error(shown, within)),
         }
     }
 
-    /// Sends several commands at once; the answers in their order.
-    pub(crate) async fn ask_all(&mut self, commands: &Pipeline, shown: &str) -> Result<Vec<Value>, CacheError> {
-        self.ask_each(commands, shown).await?.into_iter().collect()
+    /// Sends a pipeline and returns the replies in order. Fails if any command is rejected.
+    pub(crate) async fn query_all(&mut self, commands: &Pipeline, shown: &str) -> Result<Vec<Value>, CacheError> {
+        self.query_each(commands, shown).await?.into_iter().collect()
     }
 
-    /// The same for commands of which the server may refuse some.
-    pub(crate) async fn ask_each(
+    /// Sends a pipeline and returns a separate result for each command.
+    pub(crate) async fn query_each(
         &mut self,
         commands: &Pipeline,
         shown: &str,
@@ -227,35 +229,35 @@ impl Connection {
         self.inner.set_response_timeout(within);
         let answers = self.inner.send_packed_commands(commands, 0, count);
         match tokio::time::timeout(within, answers).await {
-            Ok(Ok(values)) => Ok(values.into_iter().map(|value| self.sound(value, shown)).collect()),
+            Ok(Ok(values)) => Ok(values.into_iter().map(|value| self.check_reply(value, shown)).collect()),
             Ok(Err(error)) => Err(failed(&self.address, shown, &error)),
-            Err(_elapsed) => Err(self.late(shown, within)),
+            Err(_elapsed) => Err(self.timeout_error(shown, within)),
         }
     }
 
-    /// An answer may hold the server's refusal.
-    fn sound(&self, value: Value, shown: &str) -> Result<Value, CacheError> {
+    /// Converts an error reply into a `CacheError`.
+    fn check_reply(&self, value: Value, shown: &str) -> Result<Value, CacheError> {
         if let Value::ServerError(error) = value {
             return Err(failed(&self.address, shown, &error.into()));
         }
         Ok(value)
     }
 
-    fn late(&self, shown: &str, within: Duration) -> CacheError {
+    fn timeout_error(&self, shown: &str, within: Duration) -> CacheError {
         CacheError::Silent {
             site: self.address.site.clone(),
-            detail: format!("no answer to {shown} within {within:?}"),
+            detail: format!("no response to {shown} within {within:?}"),
         }
     }
 }
 
-/// The value in an answer to `CONFIG GET`, unless it is empty.
+/// The value in a `CONFIG GET` reply, unless it is empty.
 fn setting(answer: &Value) -> Option<String> {
     let pair: Vec<String> = redis::from_redis_value_ref(answer).ok()?;
     pair.into_iter().nth(1).filter(|value| !value.is_empty())
 }
 
-/// The client's error as the port's.
+/// Converts the client library's error into a `CacheError`.
 fn failed(address: &CacheAddress, command: &str, error: &RedisError) -> CacheError {
     let site = address.site.clone();
     let detail = error.to_string();
@@ -276,7 +278,7 @@ fn failed(address: &CacheAddress, command: &str, error: &RedisError) -> CacheErr
     if matches!(kind, ErrorKind::Parse | ErrorKind::UnexpectedReturnType) {
         return CacheError::Malformed { site, command, detail };
     }
-    // The client's list of errors is open: whatever is none of those above is no answer.
+    // `ErrorKind` is non-exhaustive, so any other error counts as no response.
     CacheError::Silent {
         site,
         detail: format!("{detail} ({kind:?})"),
@@ -290,7 +292,7 @@ mod tests {
 
     use super::*;
 
-    /// No cache is connected to at a host that is not allowed, so that its password goes nowhere else.
+    /// A host that is not allowed gets no connection, so it cannot receive the password.
     #[tokio::test]
     async fn no_password_goes_to_a_host_that_is_not_allowed() {
         let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
@@ -310,6 +312,6 @@ mod tests {
         let refused = refused.map(drop).unwrap_err().to_string();
         assert!(refused.contains("mysql.allowed-hosts"), "{refused}");
         let connected = tokio::time::timeout(Duration::from_millis(50), listener.accept()).await;
-        assert!(connected.is_err(), "something has connected");
+        assert!(connected.is_err(), "the client connected to a host that is not allowed");
     }
 }

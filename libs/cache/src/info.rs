@@ -1,18 +1,18 @@
-//! The text of `INFO`, by key. Every key may be missing: versions and engines differ.
+//! Parses `INFO` output. Any key may be missing, because versions and engines differ.
 
 use std::collections::BTreeMap;
 
 use bloodraven_types::cache::{AttachedCache, CacheEngine, CacheLink, CacheRole};
 
 /// Valkey's `lag` is the seconds since a replica's last acknowledgement, and a healthy replica sends one each second.
-const SILENT_AFTER_SECONDS: u64 = 2;
+const MAX_ACK_AGE_SECONDS: u64 = 2;
 
 /// One or more sections of `INFO`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Info(BTreeMap<String, String>);
 
 impl Info {
-    /// Reads `key:value` lines; of a repeated key the first counts.
+    /// Parses `key:value` lines. If a key is repeated, the first value wins.
     pub(crate) fn parse(text: &str) -> Self {
         let mut keys = BTreeMap::new();
         for line in text.lines().map(str::trim).filter(|line| !line.starts_with('#')) {
@@ -31,7 +31,7 @@ impl Info {
         self.get(key)?.parse().ok()
     }
 
-    /// Which program it is and its version. Dragonfly also claims to be some Redis.
+    /// The engine and its version. Dragonfly and Valkey also report a `redis_version`, so that key is checked last.
     pub(crate) fn engine(&self) -> Option<(CacheEngine, String)> {
         if let Some(version) = self.get("dragonfly_version") {
             return Some((CacheEngine::Dragonfly, version.to_owned()));
@@ -43,7 +43,7 @@ impl Info {
             .map(|version| (CacheEngine::Redis, version.to_owned()))
     }
 
-    /// What the server does.
+    /// The server's replication role.
     pub(crate) fn role(&self) -> Option<CacheRole> {
         match self.get("role")? {
             "master" => Some(CacheRole::Master {
@@ -82,15 +82,15 @@ impl Info {
                     host: field("ip")?.to_owned(),
                     port: field("port")?.parse().ok()?,
                     online: matches!(field("state")?, "online" | "stable_sync")
-                        && lag.is_none_or(|lag| lag <= SILENT_AFTER_SECONDS),
+                        && lag.is_none_or(|lag| lag <= MAX_ACK_AGE_SECONDS),
                 })
             })
             .collect()
     }
 }
 
-/// The number of keys in each database, from the section `keyspace`: `db0:keys=2,expires=0,avg_ttl=0`. A text without that section says
-/// nothing.
+/// The key count of each database, from the `keyspace` section: `db0:keys=2,expires=0,avg_ttl=0`. `None` if the section
+/// is missing.
 pub(crate) fn databases(text: &str) -> Option<Vec<(u32, u64)>> {
     let mut lines = text.lines().map(str::trim);
     lines.find(|line| line.eq_ignore_ascii_case("# keyspace"))?;
@@ -113,7 +113,7 @@ pub(crate) fn keys(text: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// Each program is known by what it says, whatever else it claims. spec: X-VK-01
+    /// Each engine is identified by its own version key, even if it also reports a Redis version. spec: X-VK-01
     #[test]
     fn programs_are_told_apart() {
         let cases = [
@@ -135,7 +135,7 @@ mod tests {
         assert_eq!(Info::parse("nothing").engine(), None);
     }
 
-    /// All databases count, an empty section is no key, and no section is no answer. spec: X-CCH-01
+    /// All databases are counted. An empty section means zero keys, and a missing one means unknown. spec: X-CCH-01
     #[test]
     fn keys_of_all_databases_are_counted() {
         for (text, expected) in [

@@ -1,13 +1,14 @@
-//! Cache servers behind the cache port: Dragonfly and Valkey (or Redis), told apart by what each server says it is.
+//! The cache adapter for Dragonfly, Valkey and Redis. The engine is detected from each server's `INFO` output.
 //!
 //! ```text
-//! observe ─► INFO server ─► which engine ─► role, history, offset, keys
-//! take over ─► Dragonfly: REPLTAKEOVER <seconds> to the replica, answered when it is done
-//!           └► Valkey:    FAILOVER TO <host> <port> TIMEOUT <ms> to the primary, answered when it has begun; then polled
+//! observe ─► INFO server ─► which engine ─► role, replication ID, offset, keys
+//! take over ─► Dragonfly: REPLTAKEOVER <seconds> to the replica, which replies on completion
+//!           └► Valkey:    FAILOVER TO <host> <port> TIMEOUT <ms> to the master, which replies at once; then poll
 //! ```
 //!
-//! It never repeats a command that changes something, never decides, and waits for nothing without a bound. A connection on
-//! which an answer did not come is thrown away: the answer could be taken for that of the next command.
+//! The adapter never retries a command that changes state, makes no policy decisions, and puts a timeout on every wait.
+//! A connection is discarded after a timeout, because the late reply could be mistaken for the reply to the next
+//! command.
 
 mod cache;
 mod clients;

@@ -1,4 +1,4 @@
-//! One look at a server: what it is, what it does, how far its history goes.
+//! Probes a server for its engine, role and replication offset.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use crate::info::{Info, keys};
 /// The channel to which Sentinel subscribes on every server that it monitors.
 const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
 
-/// A connection that has just answered, and what the server said on it. Reading changes nothing, so it is repeated once on a new
-/// connection: the warm one may have been closed meanwhile.
+/// Probes a server and returns the connection with the report. The probe is read-only, so it is retried once on a new
+/// connection in case the idle one was closed.
 pub(crate) async fn connect(
     connections: &Connections,
     at: &CacheAddress,
@@ -30,19 +30,24 @@ pub(crate) async fn connect(
 }
 
 pub(crate) async fn observe(connection: &mut Connection) -> Result<CacheReport, CacheError> {
-    let mut look = Pipeline::new();
-    look.add_command(section("server"))
+    let mut probe = Pipeline::new();
+    probe
+        .add_command(section("server"))
         .add_command(section("replication"))
         .add_command(section("keyspace"));
-    look.cmd("PUBSUB").arg("NUMSUB").arg(SENTINEL_CHANNEL);
-    let answers = connection.ask_each(&look, "INFO").await?;
+    probe.cmd("PUBSUB").arg("NUMSUB").arg(SENTINEL_CHANNEL);
+    let answers = connection.query_each(&probe, "INFO").await?;
     let Ok([server, replication, keyspace, sentinels]) = <[_; 4]>::try_from(answers) else {
-        return Err(malformed(connection, "INFO", "not four answers".to_owned()));
+        return Err(malformed(connection, "INFO", "expected four replies".to_owned()));
     };
     let (server, replication) = (info(connection, &server?)?, info(connection, &replication?)?);
-    let (engine, version) = server
-        .engine()
-        .ok_or_else(|| malformed(connection, "INFO server", "no version of any program".to_owned()))?;
+    let (engine, version) = server.engine().ok_or_else(|| {
+        malformed(
+            connection,
+            "INFO server",
+            "no Dragonfly, Valkey or Redis version".to_owned(),
+        )
+    })?;
     let role = replication
         .role()
         .ok_or_else(|| malformed(connection, "INFO replication", "no role".to_owned()))?;
@@ -60,7 +65,7 @@ pub(crate) async fn observe(connection: &mut Connection) -> Result<CacheReport, 
     }
     let mut report = CacheReport::from(seen);
     report.uptime = server.number("uptime_in_seconds").map(Duration::from_secs);
-    // An ACL may forbid this command, which leaves Sentinel unnoticed and nothing else.
+    // An ACL may forbid this command. The only consequence is that Sentinel goes undetected.
     let sentinels = sentinels.ok().and_then(|answer| number(answer.as_sequence()?.get(1)?));
     report.manager = sentinels.is_some_and(|count| count > 0).then(|| "Sentinel".to_owned());
     Ok(report)
@@ -70,7 +75,7 @@ pub(crate) async fn observe(connection: &mut Connection) -> Result<CacheReport, 
 async fn master_offset(connection: &mut Connection) -> Result<Option<u64>, CacheError> {
     let mut command = cmd("DFLY");
     command.arg("REPLICAOFFSET");
-    let answer = connection.ask(&command, "DFLY REPLICAOFFSET").await?;
+    let answer = connection.query(&command, "DFLY REPLICAOFFSET").await?;
     if let Value::Array(shards) = &answer {
         return Ok(shards.iter().map(number).sum());
     }
@@ -98,7 +103,7 @@ pub(crate) fn info(connection: &Connection, answer: &Value) -> Result<Info, Cach
     Ok(Info::parse(&found))
 }
 
-/// A text in any form that a server may give it.
+/// The reply as a string, whichever RESP type carries it.
 pub(crate) fn text(value: &Value) -> Option<String> {
     redis::from_redis_value_ref(value).ok()
 }

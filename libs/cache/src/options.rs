@@ -1,4 +1,4 @@
-//! How cache servers are reached, and the passwords of the groups.
+//! Connection options and per-group credentials.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,34 +9,35 @@ use bloodraven_ports::{AllowedHosts, Leadership};
 use bloodraven_types::GroupKey;
 use secrecy::{ExposeSecret, SecretString};
 
-/// How cache servers are reached.
+/// Connection options for cache servers.
 #[derive(Clone, Debug)]
 pub struct CacheOptions {
-    /// Bound on connecting and authenticating.
+    /// The timeout for connecting and authenticating.
     pub connect_timeout: Duration,
-    /// Bound on one command. A takeover has its own.
+    /// The timeout for one command. A takeover has its own timeout.
     pub command_timeout: Duration,
-    /// How often a server is asked how far a handover is.
+    /// How often the progress of a `FAILOVER` is polled.
     pub poll_interval: Duration,
-    /// Encryption.
+    /// The TLS settings.
     pub tls: CacheTls,
     /// The hosts that may be connected to, and that replicas may be pointed at.
     pub allowed_hosts: AllowedHosts,
-    /// Whether commands may still be sent. One that may not be is not sent and has no answer.
+    /// Whether this process may still send commands. After it loses leadership, commands are not sent and never
+    /// complete.
     pub leadership: Leadership,
 }
 
-/// Encryption of the connections.
+/// The TLS settings for cache connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum CacheTls {
-    /// Plain text.
+    /// No TLS.
     #[default]
     Disabled,
-    /// Encrypted; the certificate must name the host and be signed by one of these (PEM), or of the system's.
+    /// TLS. The server's certificate must match the host and be signed by a trusted CA.
     Verified {
-        /// The file with the certificates to trust.
+        /// The CA bundle (PEM). The system's CAs are used if absent.
         certificate_authority: Option<PathBuf>,
-        /// What this client presents to servers that require a certificate.
+        /// The client certificate, for servers that require one.
         identity: Option<ClientIdentity>,
     },
 }

@@ -1,7 +1,8 @@
 //! Whether a restarted master still has the data of its replica.
 //!
-//! Offsets cannot say so, since the master has a new replication ID. Nor can the number of keys: sessions expire as fast as they are
-//! created, so an old snapshot has as many as a current one. A sample of the keys themselves can.
+//! Offsets cannot show this, because the master has a new replication ID. Key counts cannot either: sessions expire as
+//! fast as they are created, so an old snapshot has as many keys as a current one. The check therefore compares a
+//! sample of the keys.
 
 use bloodraven_ports::CacheError;
 use redis::{Pipeline, Value, cmd};
@@ -12,20 +13,20 @@ use crate::observe::{malformed, number, section, text};
 
 /// How many keys of each database are compared. `SCAN` returns them in the order of their hashes, so they are a random sample.
 const SAMPLE: usize = 1000;
-/// How many `SCAN` calls are made for one database at most. A sparse table yields few keys in each.
+/// The maximum number of `SCAN` calls per database. A sparse table yields few keys per call.
 const SCANS: usize = 8;
 /// A key that expires within this many milliseconds may have expired on the master already.
-const EXPIRES_SOON: i64 = 5000;
+const EXPIRY_MARGIN_MS: i64 = 5000;
 
-/// Whether `master` has every sampled key of `replica`. Leaves both connections in any database.
+/// Whether `master` has every sampled key of `replica`. Changes the selected database of both connections.
 pub(crate) async fn has_keys_of(master: &mut Connection, replica: &mut Connection) -> Result<bool, CacheError> {
-    let keyspace = replica.ask(&section("keyspace"), "INFO keyspace").await?;
+    let keyspace = replica.query(&section("keyspace"), "INFO keyspace").await?;
     let databases = text(&keyspace).as_deref().and_then(databases);
     let databases = databases.ok_or_else(|| malformed(replica, "INFO keyspace", "no databases".to_owned()))?;
     for (database, _) in databases.into_iter().filter(|(_, keys)| *keys > 0) {
         let mut select = cmd("SELECT");
         select.arg(database);
-        tokio::try_join!(master.ask(&select, "SELECT"), replica.ask(&select, "SELECT"))?;
+        tokio::try_join!(master.query(&select, "SELECT"), replica.query(&select, "SELECT"))?;
         let keys = sample(replica).await?;
         let found = for_each(master, "EXISTS", &keys).await?;
         let missing = keys
@@ -33,7 +34,7 @@ pub(crate) async fn has_keys_of(master: &mut Connection, replica: &mut Connectio
             .zip(found)
             .filter(|(_, found)| number(found) != Some(1));
         let missing: Vec<Vec<u8>> = missing.map(|(key, _)| key).collect();
-        let is_live = |ttl: &Value| matches!(ttl, Value::Int(ttl) if *ttl == -1 || *ttl > EXPIRES_SOON);
+        let is_live = |ttl: &Value| matches!(ttl, Value::Int(ttl) if *ttl == -1 || *ttl > EXPIRY_MARGIN_MS);
         if for_each(replica, "PTTL", &missing).await?.iter().any(is_live) {
             return Ok(false);
         }
@@ -46,10 +47,10 @@ async fn sample(connection: &mut Connection) -> Result<Vec<Vec<u8>>, CacheError>
     for _ in 0..SCANS {
         let mut scan = cmd("SCAN");
         scan.arg(cursor).arg("COUNT").arg(SAMPLE);
-        let answer = connection.ask(&scan, "SCAN").await?;
+        let answer = connection.query(&scan, "SCAN").await?;
         let page: Result<(u64, Vec<Vec<u8>>), _> = redis::from_redis_value_ref(&answer);
         // The parser's message would quote keys, which may be session tokens.
-        let (next, found) = page.map_err(|_| malformed(connection, "SCAN", "no cursor and keys".to_owned()))?;
+        let (next, found) = page.map_err(|_| malformed(connection, "SCAN", "expected a cursor and keys".to_owned()))?;
         keys.extend(found);
         cursor = next;
         if cursor == 0 || keys.len() >= SAMPLE {
@@ -67,5 +68,5 @@ async fn for_each(connection: &mut Connection, command: &str, keys: &[Vec<u8>]) 
     for key in keys {
         commands.cmd(command).arg(key.as_slice());
     }
-    connection.ask_all(&commands, command).await
+    connection.query_all(&commands, command).await
 }

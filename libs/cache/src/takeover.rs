@@ -1,4 +1,5 @@
-//! The two ways in which a cache takes over. Each asks once, and a success is what this process was told and has seen.
+//! The takeover procedures of Dragonfly and of Valkey or Redis. Each sends its command once, and succeeds only if this
+//! process receives the reply and observes the new role.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -12,15 +13,16 @@ use crate::clients;
 use crate::connections::{Connection, Connections};
 use crate::observe::{connect, info, observe, section, text};
 
-/// How long the caller waits for the answer to `FAILOVER ABORT`. MySQL may be fenced meanwhile.
-const ABORT_REPLY: Duration = Duration::from_millis(200);
+/// How long the caller waits for the reply to `FAILOVER ABORT`. MySQL may be fenced during the wait.
+const ABORT_REPLY_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Looks at both servers, asks the right one, and waits.
+/// Checks both servers, sends the engine's takeover command, and waits for the result.
 pub(crate) async fn take_over(
     connections: &Connections,
     takeover: &CacheTakeover,
 ) -> Result<CacheTaken, TakeoverError> {
-    // A connection that carries the takeover is never reused: a late answer must not be taken for that of another command.
+    // The takeover's connection is never reused, so that a late reply cannot be mistaken for the reply to another
+    // command.
     let sides = async {
         tokio::try_join!(
             connect(connections, &takeover.source),
@@ -29,7 +31,7 @@ pub(crate) async fn take_over(
     };
     let timeout = Duration::from_secs(takeover.timeout_seconds);
     let sides = tokio::time::timeout(timeout, sides).await;
-    let sides = sides.map_err(|_elapsed| refused(format!("the caches did not answer within {timeout:?}")))?;
+    let sides = sides.map_err(|_elapsed| refused(format!("the caches did not respond within {timeout:?}")))?;
     let ((source, master), (mut target, replica)) = sides.map_err(not_sent)?;
     check(takeover, &master, &replica)?;
     match replica.engine {
@@ -39,7 +41,7 @@ pub(crate) async fn take_over(
             dragonfly(&mut target, takeover, &replica).await
         }
         CacheEngine::Valkey | CacheEngine::Redis => {
-            let known = known_as(connections, &takeover.target, &master).await?;
+            let known = find_online_entry(connections, &takeover.target, &master).await?;
             let handover = Handover {
                 connections,
                 takeover,
@@ -47,37 +49,37 @@ pub(crate) async fn take_over(
                 target,
                 known,
             };
-            handover.carry_out(master.engine).await
+            handover.run(master.engine).await
         }
     }
 }
 
-/// What must be so before anything is asked for.
+/// Checks the takeover's preconditions.
 fn check(takeover: &CacheTakeover, master: &CacheObservation, replica: &CacheObservation) -> Result<(), TakeoverError> {
     let (from, to) = (&takeover.source.site, &takeover.target.site);
     if !master.is_master() {
-        return Err(refused(format!("the cache of \"{from}\" is no master")));
+        return Err(refused(format!("the cache at \"{from}\" is not a master")));
     }
     let Some(link) = replica.link() else {
-        return Err(refused(format!("the cache of \"{to}\" is a master already")));
+        return Err(refused(format!("the cache at \"{to}\" is already a master")));
     };
     if master.engine != replica.engine {
         let (one, other) = (master.engine.as_str(), replica.engine.as_str());
-        return Err(refused(format!("\"{from}\" is {one} and \"{to}\" is {other}")));
+        return Err(refused(format!("\"{from}\" runs {one}, but \"{to}\" runs {other}")));
     }
     if !link.up || link.syncing || replica.offset.is_none() {
-        return Err(refused(format!("the cache of \"{to}\" does not follow yet")));
+        return Err(refused(format!("the cache at \"{to}\" is not synchronised yet")));
     }
     if master.replication_id.is_some() && master.replication_id != replica.replication_id {
         return Err(refused(format!(
-            "the cache of \"{to}\" has the history {:?}, that of \"{from}\" {:?}",
+            "the cache at \"{to}\" has replication ID {:?}, but \"{from}\" has {:?}",
             replica.replication_id, master.replication_id
         )));
     }
     Ok(())
 }
 
-/// `REPLTAKEOVER` to the replica: the answer comes when it is done. The old master's process ends by itself.
+/// Sends `REPLTAKEOVER` to the replica, which replies when the takeover is complete. The old master then exits.
 async fn dragonfly(
     target: &mut Connection,
     takeover: &CacheTakeover,
@@ -87,23 +89,23 @@ async fn dragonfly(
     command.arg(takeover.timeout_seconds);
     let within = Duration::from_secs(takeover.timeout_seconds) + takeover.reply_grace;
     target
-        .ask_within(&command, "REPLTAKEOVER", within)
+        .query_within(&command, "REPLTAKEOVER", within)
         .await
         .map_err(unconfirmed)?;
     let after = observe(target).await.map_err(unconfirmed)?;
     if !after.is_master() {
-        let reason = "the target acknowledged the takeover and is no master".to_owned();
+        let reason = "the target acknowledged the takeover but is not a master".to_owned();
         return Err(TakeoverError::Unconfirmed { reason });
     }
     Ok(CacheTaken {
         method: CacheEngine::Dragonfly.takeover_method(),
-        // A new master has no offset of its own before its first replica.
+        // A new master reports no offset until its first replica connects.
         target_offset: after.offset.max(before.offset),
         replication_id: after.observation.replication_id,
     })
 }
 
-/// A handover between two servers of Valkey's kind.
+/// A `FAILOVER` between two Valkey or Redis servers.
 struct Handover<'a> {
     connections: &'a Connections,
     takeover: &'a CacheTakeover,
@@ -113,19 +115,21 @@ struct Handover<'a> {
     known: AttachedCache,
 }
 
-/// How it stands.
-enum Standing {
+/// The outcome of a `FAILOVER`.
+enum Outcome {
     Done(Box<CacheObservation>),
     RolledBack,
     Stuck(&'static str),
 }
 
 impl Handover<'_> {
-    /// `FAILOVER TO` to the primary: the answer says that it has begun, the roles of both servers say that it is done.
-    async fn carry_out(mut self, engine: CacheEngine) -> Result<CacheTaken, TakeoverError> {
-        // A primary that was never a replica may not know the password: it would take its role back after a second and report no error.
+    /// Sends `FAILOVER TO` to the master. The reply only confirms the start; the roles of both servers confirm
+    /// completion.
+    async fn run(mut self, engine: CacheEngine) -> Result<CacheTaken, TakeoverError> {
+        // A master that was never a replica may lack the replication password. It would then take its role back after a
+        // second without reporting an error.
         self.connections
-            .set_replication_login(&mut self.source)
+            .set_replication_credentials(&mut self.source)
             .await
             .map_err(not_sent)?;
         let milliseconds = self.takeover.timeout_seconds.saturating_mul(1000);
@@ -139,105 +143,115 @@ impl Handover<'_> {
         let limit = Duration::from_secs(self.takeover.timeout_seconds) + self.takeover.reply_grace;
         let (connections, replica) = (self.connections, &self.takeover.target);
         let handing_over = tokio::time::timeout(limit, async {
-            self.source.ask(&command, "FAILOVER").await.map_err(unconfirmed)?;
-            Ok(self.settled().await)
+            self.source.query(&command, "FAILOVER").await.map_err(unconfirmed)?;
+            Ok(self.wait_for_outcome().await)
         });
-        let standing = tokio::select! {
-            standing = handing_over => standing.unwrap_or(Ok(Standing::Stuck("it was not over in time")))?,
-            never = ask_for_acknowledgements(connections, replica) => match never {},
+        let outcome = tokio::select! {
+            outcome = handing_over => outcome.unwrap_or(Ok(Outcome::Stuck("timed out")))?,
+            never = request_acknowledgements(connections, replica) => match never {},
         };
-        match standing {
-            Standing::Done(master) => Ok(CacheTaken {
+        match outcome {
+            Outcome::Done(master) => Ok(CacheTaken {
                 method: engine.takeover_method(),
                 target_offset: master.offset,
                 replication_id: master.replication_id,
             }),
-            Standing::RolledBack => Err(TakeoverError::Unconfirmed {
-                reason: format!("\"{}\" gave the handover up and leads again", self.takeover.source.site),
+            Outcome::RolledBack => Err(TakeoverError::Unconfirmed {
+                reason: format!(
+                    "\"{}\" abandoned the FAILOVER and is the master again",
+                    self.takeover.source.site
+                ),
             }),
-            Standing::Stuck(why) => Err(self.abort(why).await),
+            Outcome::Stuck(why) => Err(self.abort(why).await),
         }
     }
 
-    /// Polls until the handover is decided. An error decides nothing: a server that changes its role may refuse a command.
-    async fn settled(&mut self) -> Standing {
+    /// Polls until the outcome is known. Errors are ignored, because a server may reject commands while it changes its
+    /// role.
+    async fn wait_for_outcome(&mut self) -> Outcome {
         loop {
-            if let Ok(Some(standing)) = self.look().await {
-                return standing;
+            if let Ok(Some(outcome)) = self.poll_outcome().await {
+                return outcome;
             }
             tokio::time::sleep(self.connections.options().poll_interval).await;
         }
     }
 
-    /// The roles decide, not the order of the states: a fast switch is over before any of them is seen.
-    async fn look(&mut self) -> Result<Option<Standing>, CacheError> {
-        let answer = self.source.ask(&section("replication"), "INFO replication").await?;
+    /// Infers the outcome from the roles, because a fast failover completes before any intermediate state is observed.
+    async fn poll_outcome(&mut self) -> Result<Option<Outcome>, CacheError> {
+        let answer = self.source.query(&section("replication"), "INFO replication").await?;
         let old = info(&self.source, &answer)?;
         let settled = old.get("master_failover_state") == Some("no-failover");
         let is_target = |one: &AttachedCache| one.host == self.known.host && one.port == self.known.port;
         match old.role() {
             Some(CacheRole::Replica(link)) if settled && link.port == self.known.port => {
                 let after = observe(&mut self.target).await?;
-                Ok(after.is_master().then(|| Standing::Done(Box::new(after.observation))))
+                Ok(after.is_master().then(|| Outcome::Done(Box::new(after.observation))))
             }
-            Some(CacheRole::Master { .. }) if settled => Ok(Some(Standing::RolledBack)),
-            // A primary that hands over lets no replica connect, and would hold all writes for the rest of its time.
+            Some(CacheRole::Master { .. }) if settled => Ok(Some(Outcome::RolledBack)),
+            // During a failover the master accepts no replica connections, so it would block all writes until its
+            // timeout.
             Some(CacheRole::Master { replicas }) if !replicas.iter().any(is_target) => {
-                Ok(Some(Standing::Stuck("the target lost its connection")))
+                Ok(Some(Outcome::Stuck("the target lost its connection")))
             }
             Some(CacheRole::Replica(_) | CacheRole::Master { .. }) | None => Ok(None),
         }
     }
 
-    /// Tells the primary to give up, so that it accepts writes again. The command outlives this call, for a primary that is slow.
+    /// Aborts the failover so that the master accepts writes again. The command outlives this call in case the master
+    /// is slow.
     async fn abort(&self, why: &str) -> TakeoverError {
         let (connections, source) = (self.connections.clone(), self.takeover.source.clone());
         let aborting = tokio::spawn(async move {
             let mut command = cmd("FAILOVER");
             command.arg("ABORT");
-            connections.open(&source).await?.ask(&command, "FAILOVER ABORT").await
+            connections.open(&source).await?.query(&command, "FAILOVER ABORT").await
         });
-        let said = match tokio::time::timeout(ABORT_REPLY, aborting).await {
+        let reply = match tokio::time::timeout(ABORT_REPLY_TIMEOUT, aborting).await {
             Ok(Ok(Ok(answer))) => text(&answer).unwrap_or_default(),
             Ok(Ok(Err(error))) => error.to_string(),
-            Ok(Err(_)) | Err(_) => "no answer yet".to_owned(),
+            Ok(Err(_)) | Err(_) => "no response yet".to_owned(),
         };
         TakeoverError::Unconfirmed {
-            reason: format!("the handover was given up ({why}); ABORT: {said}"),
+            reason: format!("FAILOVER was aborted ({why}); ABORT: {reply}"),
         }
     }
 }
 
-/// The primary hands over once its replica has acknowledged everything, and holds all writes until then. By itself a replica
-/// acknowledges once a second; asked for it, at once. There is no answer to that, so it has a connection of its own, and
-/// without it the handover only takes longer.
-async fn ask_for_acknowledgements(connections: &Connections, replica: &CacheAddress) -> Infallible {
+/// The master blocks all writes until its replica has acknowledged everything. A replica acknowledges once a second, or
+/// immediately on `REPLCONF GETACK`. That command has no reply, so it uses a separate connection. If it fails, the
+/// failover only takes longer.
+async fn request_acknowledgements(connections: &Connections, replica: &CacheAddress) -> Infallible {
     let mut command = cmd("REPLCONF");
     command.arg("GETACK").arg("*").set_no_response(true);
     if let Ok(mut connection) = connections.open(replica).await {
-        while connection.ask(&command, "REPLCONF GETACK").await.is_ok() {
+        while connection.query(&command, "REPLCONF GETACK").await.is_ok() {
             tokio::time::sleep(connections.options().poll_interval).await;
         }
     }
     std::future::pending().await
 }
 
-/// The primary takes a target only by the very text under which it lists it.
-async fn known_as(
+/// Finds the target in the master's replica list. `FAILOVER TO` accepts only the exact address listed there.
+async fn find_online_entry(
     connections: &Connections,
     target: &CacheAddress,
     master: &CacheObservation,
 ) -> Result<AttachedCache, TakeoverError> {
     match listed(connections, target, master).await {
         Some(replica) if replica.online => Ok(replica),
-        Some(_) => Err(refused(format!("\"{}\" is not online for its master", target.site))),
+        Some(_) => Err(refused(format!(
+            "the master does not list \"{}\" as online",
+            target.site
+        ))),
         None => Err(refused(format!(
             "the master lists no replica at {target}; if NAT changes that replica's source address, set its replica-announce-ip"
         ))),
     }
 }
 
-/// The master's entry for a replica. Of two entries `FAILOVER` uses the first, even if that is a connection that the replica has left.
+/// The master's entry for a replica. Given two entries, `FAILOVER` uses the first, even if the replica has abandoned
+/// that connection.
 pub(crate) async fn listed(
     connections: &Connections,
     target: &CacheAddress,
@@ -279,12 +293,12 @@ fn refused(reason: String) -> TakeoverError {
     TakeoverError::NotSent { reason }
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "the shape that map_err takes")]
+#[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
 fn not_sent(error: CacheError) -> TakeoverError {
     refused(error.to_string())
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "the shape that map_err takes")]
+#[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
 fn unconfirmed(error: CacheError) -> TakeoverError {
     TakeoverError::Unconfirmed {
         reason: error.to_string(),

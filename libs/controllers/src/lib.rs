@@ -1,4 +1,4 @@
-//! What the programs do: each folder holds the procedures of one program, over ports.
+//! The logic of the controllers, written against the ports. Each directory holds the procedures of one controller.
 //!
 //! ```text
 //! command ─► procedure ─► Database (live reads, role changes) + GroupStore (uncached claim) ─► fact
@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The same code runs in production and in simulation. No procedure acts on a message alone: before each statement that
-//! changes a role the claim is read again, uncached, under the server's authority lock.
+//! changes a role, it reads the claim again, uncached, under the server's role lock.
 
 pub mod admission;
 pub mod common;

@@ -1,4 +1,4 @@
-//! The CustomResourceDefinition: what kube derives, made structural for every server and given its rules.
+//! The CustomResourceDefinition: the schema that kube derives, made structural and extended with CEL rules.
 
 use kube::CustomResourceExt;
 use serde_json::{Map, Value, json};
@@ -6,33 +6,33 @@ use serde_json::{Map, Value, json};
 use crate::resource::MysqlFailoverGroup;
 use crate::rules::{DURATIONS, NODES};
 
-/// Where the generated definition is committed, from the root of the repository.
+/// The path of the generated CRD, relative to the repository root.
 pub const CRD_FILE: &str = "k8s/crds/mysqlfailovergroups.shipstream.io.yaml";
 
-/// The key of CEL rules in a schema.
+/// The schema key for CEL rules.
 const RULES: &str = "x-kubernetes-validations";
-/// The key that keeps unknown fields in a schema.
+/// The schema key that preserves unknown fields.
 const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";
-/// The key that says how a map's fields are owned.
+/// The schema key that controls field ownership within a map.
 const MAP_TYPE: &str = "x-kubernetes-map-type";
-/// The longest text of a duration; bounds what a CEL rule may cost.
+/// The maximum length of a duration string. It bounds the estimated cost of a CEL rule.
 const DURATION_LENGTH: u64 = 32;
 
-/// Why the definition could not be made. Only a change of the types can bring it about.
+/// An error generating the CRD. Only a change to the types can cause one.
 #[derive(Debug, thiserror::Error)]
 pub enum DefinitionError {
-    /// The derived definition has no JSON form.
+    /// The derived CRD cannot be serialised as JSON.
     #[error("the definition cannot be serialised")]
     Json(#[from] serde_json::Error),
-    /// The definition has no YAML form.
+    /// The CRD cannot be serialised as YAML.
     #[error("the definition cannot be written as YAML")]
     Yaml(#[from] serde_saphyr::ser::Error),
     /// A rule names a field that the schema does not have.
-    #[error("the schema has no {0}, for which there is a rule")]
+    #[error("a rule refers to {0}, which is not in the schema")]
     NoSuchField(String),
 }
 
-/// The definition as JSON.
+/// Returns the CRD as JSON.
 ///
 /// # Errors
 /// When a rule names a field that the types do not have.
@@ -41,7 +41,7 @@ pub fn definition() -> Result<Value, DefinitionError> {
     let schema = definition
         .pointer_mut("/spec/versions/0/schema/openAPIV3Schema")
         .ok_or_else(|| DefinitionError::NoSuchField("openAPIV3Schema".to_owned()))?;
-    plain(schema);
+    normalize(schema);
     for duration in DURATIONS {
         let node = spec_node(schema, duration.path)?;
         node.insert("maxLength".to_owned(), json!(DURATION_LENGTH));
@@ -50,22 +50,23 @@ pub fn definition() -> Result<Value, DefinitionError> {
     for rule in NODES {
         add_rule(spec_node(schema, rule.path)?, rule.rule, rule.message);
     }
-    sites(spec_node(schema, "sites")?)?;
+    constrain_sites(spec_node(schema, "sites")?)?;
     let status = schema
         .pointer_mut("/properties/status")
         .ok_or_else(|| DefinitionError::NoSuchField("status".to_owned()))?;
-    // The status is what was written, not more.
+    // The API server must not add defaults to the status.
     walk(status, &mut |fields| {
         fields.remove("default");
     });
-    open(node(schema, "status.plannedFailover")?);
-    // No program applies a status field by field. Owned as one, it spares the API server a list of every field and its owner, which is
-    // a quarter of the object and is compared at each of the writes that a run makes while writes stand still.
+    loosen_object(node(schema, "status.plannedFailover")?);
+    // No controller applies the status field by field. Atomic ownership saves the API server a per-field
+    // `managedFields` list, which is a quarter of the object and is compared on every status write during the write
+    // outage.
     node(schema, "status")?.insert(MAP_TYPE.to_owned(), json!("atomic"));
     Ok(definition)
 }
 
-/// The definition as the YAML that is committed at [`CRD_FILE`].
+/// Returns the CRD as the YAML that is committed at [`CRD_FILE`].
 ///
 /// # Errors
 /// See [`definition`].
@@ -77,8 +78,8 @@ pub fn crd_yaml() -> Result<String, DefinitionError> {
     ))
 }
 
-/// The same definition without CEL rules, for API servers before 1.25: those drop the rules when an object is created
-/// and fail on server-side apply of a definition that has them.
+/// Removes the CEL rules from the CRD. API servers before 1.25 drop the rules on create, and fail a server-side apply
+/// of a CRD that contains them.
 pub fn without_rules(mut definition: Value) -> Value {
     walk(&mut definition, &mut |fields| {
         fields.remove(RULES);
@@ -86,9 +87,9 @@ pub fn without_rules(mut definition: Value) -> Value {
     definition
 }
 
-/// Absent is absent here: no field of ours tells `null` from left out, and a schema without `nullable` lets rules use
-/// `has`. Bounds are whole numbers, and formats are those that Kubernetes knows.
-fn plain(schema: &mut Value) {
+/// Removes `nullable`, makes bounds integers, and replaces formats that Kubernetes does not know. No field
+/// distinguishes `null` from absent, and rules can use `has` on a schema without `nullable`.
+fn normalize(schema: &mut Value) {
     walk(schema, &mut |fields| {
         fields.remove("nullable");
         for key in ["minimum", "maximum"] {
@@ -105,8 +106,9 @@ fn plain(schema: &mut Value) {
     });
 }
 
-/// Sites are a map by name for the server, which makes names unique on every version.
-fn sites(list: &mut Map<String, Value>) -> Result<(), DefinitionError> {
+/// Makes `sites` a list map keyed by name, so that every API server version enforces unique names. Also constrains
+/// `lbIP` to an IP address.
+fn constrain_sites(list: &mut Map<String, Value>) -> Result<(), DefinitionError> {
     list.insert("x-kubernetes-list-type".to_owned(), json!("map"));
     list.insert("x-kubernetes-list-map-keys".to_owned(), json!(["name"]));
     let address = list
@@ -119,9 +121,9 @@ fn sites(list: &mut Map<String, Value>) -> Result<(), DefinitionError> {
     Ok(())
 }
 
-/// Describes the run record without binding it: a block that something older wrote must not make every later write of
-/// its object invalid (PF-DUR-10), and a field that something newer wrote must survive.
-fn open(record: &mut Map<String, Value>) {
+/// Removes the constraints from the run record's schema. A block written by an older version must not invalidate later
+/// writes to the object (PF-DUR-10), and fields written by a newer version must be preserved.
+fn loosen_object(record: &mut Map<String, Value>) {
     record.insert(PRESERVE.to_owned(), json!(true));
     record.remove("required");
     let Some(properties) = record.get_mut("properties").and_then(Value::as_object_mut) else {
@@ -132,10 +134,10 @@ fn open(record: &mut Map<String, Value>) {
     }
 }
 
-/// The same for everything below the record.
+/// Removes the constraints from one field of the run record, recursively.
 fn loosen(schema: &mut Map<String, Value>) {
     if schema.contains_key("properties") {
-        open(schema);
+        loosen_object(schema);
         return;
     }
     schema.retain(|key, _| matches!(key.as_str(), "description" | "type" | "items"));

@@ -1,4 +1,4 @@
-//! A deployment hold as the `coordination.k8s.io/Lease` that it is.
+//! Conversion between a deployment hold and its `coordination.k8s.io/Lease`.
 //!
 //! ```text
 //! name         hold.<operation>.<instance>.<group>
@@ -8,7 +8,7 @@
 //! spec         holderIdentity, leaseDurationSeconds (5 to 120), acquireTime, renewTime, leaseTransitions = renewals
 //! ```
 //!
-//! Operation and instance have no dots, so two different holds never have the same name.
+//! Operation and instance cannot contain dots, so two different holds never have the same name.
 
 use bloodraven_types::hold::{DeploymentHold, HOLD_DURATION_BOUNDS};
 use bloodraven_types::{ConfigDuration, Group, GroupKey, ObjectUid, ResourceVersion, Timestamp};
@@ -19,72 +19,72 @@ use crate::{API_GROUP, API_VERSION, KIND};
 
 /// The label with the group's name.
 pub const GROUP_LABEL: &str = "shipstream.io/failover-group";
-/// The label that tells a hold from other leases.
+/// The label that distinguishes a deployment hold from other Leases.
 pub const HOLD_KIND_LABEL: &str = "bloodraven.shipstream.io/lease-kind";
-/// Its value.
+/// The value of [`HOLD_KIND_LABEL`] on a deployment hold.
 pub const HOLD_KIND: &str = "failover-hold";
 
-/// The label of a hold that says what its tool does: a deployment, a restore, …
+/// The operation that a deployment hold protects, such as a deployment or a restore.
 const OPERATION_LABEL: &str = "bloodraven.shipstream.io/operation";
-/// The label of a hold that says what its tool does it to.
+/// The instance that a deployment hold's operation applies to.
 const INSTANCE_LABEL: &str = "bloodraven.shipstream.io/instance";
-/// The annotation of a hold that says for which generation of the group it was given.
+/// The group's topology generation when the deployment hold was taken.
 const GENERATION_ANNOTATION: &str = "bloodraven.shipstream.io/topology-generation";
-/// The longest name of an object.
+/// The maximum length of an object name.
 const NAME_LIMIT: usize = 253;
-/// The longest label.
+/// The maximum length of a DNS label.
 const LABEL_LIMIT: usize = 63;
 
-/// What a hold is to be.
+/// A request for a deployment hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HoldRequest {
-    /// What is being done.
+    /// The operation that the hold protects.
     pub operation: String,
-    /// To what.
+    /// The instance that the operation applies to.
     pub instance: String,
-    /// Who holds it.
+    /// The identity of the holder.
     pub holder: String,
-    /// How long it stands after each renewal.
+    /// How long the hold lasts after each renewal.
     pub duration: ConfigDuration,
 }
 
-/// Why there can be no such hold.
+/// An invalid [`HoldRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HoldError {
-    /// A part of the name has another form than a DNS label.
+    /// A part of the name is not a DNS label.
     #[error(
-        "{field} {value:?} is no DNS label: write up to 63 of a-z, 0-9 and -, beginning and ending with a letter or digit"
+        "{field} {value:?} is not a valid DNS label: use up to 63 of a-z, 0-9 and -, starting and ending with a letter or digit"
     )]
     NoLabel {
-        /// Which.
+        /// The invalid field.
         field: &'static str,
-        /// Its value.
+        /// The invalid value.
         value: String,
     },
-    /// Together the parts are longer than a name may be.
-    #[error("the name {name:?} has {length} characters; shorten operation or instance so that it has at most 253")]
+    /// The combined name is too long for a Kubernetes object.
+    #[error("the name {name:?} has {length} characters; shorten operation or instance to fit the limit of 253")]
     LongName {
-        /// The name.
+        /// The combined name.
         name: String,
-        /// Its length.
+        /// The length of the name.
         length: usize,
     },
-    /// The duration is out of its bounds.
-    #[error("ttl {duration} is out of range; write 5s to 2m")]
+    /// The duration is out of range.
+    #[error("ttl {duration} is out of range; use 5s to 2m")]
     Duration {
-        /// The duration.
+        /// The requested duration.
         duration: ConfigDuration,
     },
-    /// Its holder's name is empty, so that it could not be told whose it is.
-    #[error("owner is empty; name who holds it")]
+    /// The holder is empty, so the hold could not be attributed to anyone.
+    #[error("owner is empty; specify who owns the hold")]
     NoHolder,
 }
 
 impl HoldRequest {
-    /// The name of the Lease.
+    /// Returns the name of the Lease.
     ///
     /// # Errors
-    /// Names the field that cannot be.
+    /// When a field is invalid. The error names the field.
     pub fn name(&self, group: &GroupKey) -> Result<String, HoldError> {
         check_label("operation", &self.operation)?;
         check_label("instance", &self.instance)?;
@@ -96,10 +96,10 @@ impl HoldRequest {
         Ok(name)
     }
 
-    /// The Lease as it is created at `now`, by the holder's clock.
+    /// Builds the Lease to create. `now` is read from the holder's clock.
     ///
     /// # Errors
-    /// Names the field that cannot be.
+    /// When a field is invalid. The error names the field.
     pub fn lease(&self, group: &Group, now: Timestamp) -> Result<Lease, HoldError> {
         let (least, most) = HOLD_DURATION_BOUNDS;
         let seconds = self.duration.get().as_secs();
@@ -144,8 +144,8 @@ impl HoldRequest {
         })
     }
 
-    /// The same Lease renewed at `now`. Its generation stays: a hold that a topology change has overtaken is taken anew,
-    /// not renewed.
+    /// Returns the Lease renewed at `now`. The topology generation is unchanged: a hold that a topology change has
+    /// revoked must be taken again, not renewed.
     pub fn renewed(&self, mut lease: Lease, now: Timestamp) -> Lease {
         let mut spec = lease.spec.take().unwrap_or_default();
         spec.renew_time = Some(MicroTime(now.inner()));
@@ -156,10 +156,10 @@ impl HoldRequest {
     }
 }
 
-/// The hold that a Lease is; nothing when it is a lease of another kind.
+/// Reads a deployment hold from a Lease. Returns `None` for other kinds of Lease.
 ///
-/// A Lease that says it is a hold is one, however little else it says: it holds for its bounded time, named as far as it
-/// can be.
+/// A Lease that is labelled as a hold counts as one even if optional fields are missing. It then lasts for the maximum
+/// duration, and missing names read `unnamed`.
 pub fn read_hold(lease: &Lease) -> Option<DeploymentHold> {
     let metadata = &lease.metadata;
     let label = |key: &str| metadata.labels.as_ref().and_then(|labels| labels.get(key)).cloned();
@@ -241,11 +241,11 @@ mod tests {
         "2026-04-20T14:32:00Z".parse().unwrap()
     }
 
-    /// A Lease reads back as the hold it was made for, with its parts in their documented form. spec: PF-TOP-07
+    /// A hold round-trips through its Lease, in the documented format. spec: PF-TOP-07
     #[test]
     fn a_lease_reads_back_as_its_hold() {
         let mut lease = request("deploy", "web-7f", 30).lease(&group(), now()).unwrap();
-        assert_eq!(read_hold(&lease), None, "nothing that is not stored");
+        assert_eq!(read_hold(&lease), None, "a Lease that is not stored is not a hold");
         lease.metadata.uid = Some("lease-1".to_owned());
         lease.metadata.resource_version = Some("9".to_owned());
         let hold = read_hold(&lease).unwrap();
@@ -274,7 +274,7 @@ mod tests {
         assert_eq!(read_hold(&later).unwrap().since, Some(now()));
     }
 
-    /// Two different holds never share a name, and each part that cannot be is named with what to write instead.
+    /// Different holds never share a name. The error for an invalid part names the part and the fix.
     /// spec: PF-TOP-07
     #[test]
     fn parts_that_cannot_be_are_named() {
@@ -290,7 +290,7 @@ mod tests {
             ("deploy", &"w".repeat(64), "instance"),
         ] {
             let text = name(operation, instance).unwrap_err().to_string();
-            assert!(text.starts_with(field) && text.contains("write"), "{text}");
+            assert!(text.starts_with(field) && text.contains(": use "), "{text}");
         }
         let long = GroupKey::new("shop", "g".repeat(130));
         let error = request(&"o".repeat(63), &"i".repeat(63), 30).name(&long).unwrap_err();
@@ -306,7 +306,8 @@ mod tests {
         assert_eq!(unnamed.lease(&group(), now()), Err(HoldError::NoHolder));
     }
 
-    /// A Lease of another kind is no hold; one that says it is a hold holds, whatever else it leaves out. spec: PF-TOP-07
+    /// Other kinds of Lease are ignored. A Lease labelled as a hold counts even without its optional fields.
+    /// spec: PF-TOP-07
     #[test]
     fn a_hold_that_says_little_holds_too() {
         let mut lease: Lease = serde_json::from_value(json!({
@@ -326,7 +327,7 @@ mod tests {
         );
         assert!(
             hold.is_about(&group().key, &group().uid),
-            "it does not say of which object"
+            "a hold without an owner reference matches by name"
         );
     }
 }

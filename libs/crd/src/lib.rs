@@ -1,13 +1,13 @@
-//! `MysqlFailoverGroup` as the API server knows it: its types, its definition and the rules of its spec; and the Leases
-//! that are deployment holds of it.
+//! The `MysqlFailoverGroup` custom resource: its types, CRD and spec validation, and the Leases that represent its
+//! deployment holds.
 //!
 //! ```text
 //! JSON of the object ─► MysqlFailoverGroup ─► bloodraven_types::Group ─► validate: every problem at once
 //! MysqlFailoverGroup ─► definition: structural schema, bounds, CEL rules ─► k8s/crds/*.yaml
 //! ```
 //!
-//! API servers before 1.25 drop CEL rules and every server keeps objects that were stored before a rule existed, so
-//! a program that acts on a spec validates it again ([`validate`]).
+//! API servers before 1.25 drop CEL rules, and all API servers keep objects that were stored before a rule existed.
+//! Controllers therefore validate a spec again before acting on it ([`validate`]).
 
 mod definition;
 mod hold;

@@ -1,7 +1,7 @@
-//! From the object as the API server sends it to the group as the decisions see it.
+//! Converts an object from the API server into a [`Group`].
 //!
-//! Every program reads every version of every group, also while writes stand still, so nothing here is copied or looked at twice: a part
-//! stays the text that came until it is read into its own type.
+//! Every controller reads every version of every group, including during a write outage. To avoid copying or parsing
+//! twice, the spec and status stay raw JSON until they are deserialised into their own types.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -20,37 +20,37 @@ use crate::resource::{MysqlFailoverGroup, MysqlFailoverGroupSpec};
 use crate::status::StatusBlock;
 use crate::validate::validate_group;
 
-/// Why an object is no readable group.
+/// An error reading an object as a group.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// A field has another form than its type.
+    /// A field does not match its type.
     #[error("{path}: {problem}")]
     Field {
-        /// The field, as `spec.sites[0].port`.
+        /// The field path, such as `spec.sites[0].port`.
         path: String,
-        /// What is wrong with it.
+        /// The deserialisation error.
         #[source]
         problem: serde_json::Error,
     },
-    /// The API server left out metadata that every stored object has.
-    #[error("metadata.{0} is missing; this is no object of an API server")]
+    /// Metadata that every stored object has is missing.
+    #[error("metadata.{0} is missing; the object did not come from an API server")]
     Metadata(&'static str),
 }
 
-/// An object of the API server that has not been read yet: one that cannot be read does not keep others in the same answer from
-/// being read.
+/// An object whose spec and status are not parsed yet. Deferred parsing keeps one invalid object from failing a whole
+/// list response.
 #[derive(Clone, Debug, Deserialize)]
 pub struct StoredGroup {
-    /// What names the object, and its annotations; the rest is left out.
+    /// The object's identity and annotations. Other metadata is dropped.
     #[serde(deserialize_with = "used_metadata")]
     pub metadata: ObjectMeta,
-    /// The spec, whatever is in it.
+    /// The unparsed spec.
     pub spec: Option<Box<RawValue>>,
-    /// The status, whatever is in it.
+    /// The unparsed status.
     pub status: Option<Box<RawValue>>,
 }
 
-/// The metadata that a group has a use for. Who owns which field is a quarter of an object and of no use here.
+/// The metadata that a [`Group`] needs. `managedFields` is a quarter of an object and is skipped.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct UsedMetadata {
@@ -63,10 +63,10 @@ struct UsedMetadata {
 }
 
 impl StoredGroup {
-    /// Reads it.
+    /// Parses and validates the object.
     ///
     /// # Errors
-    /// With the path of the first field that cannot be read.
+    /// When a field cannot be parsed. The error has the path of the first such field.
     pub fn read(self) -> Result<Group, ReadError> {
         let metadata = self.metadata;
         let namespace = metadata.namespace.ok_or(ReadError::Metadata("namespace"))?;
@@ -133,10 +133,10 @@ impl Resource for StoredGroup {
     }
 }
 
-/// Reads one object.
+/// Parses and validates one object.
 ///
 /// # Errors
-/// With the path of the first field that cannot be read.
+/// When a field cannot be parsed. The error has the path of the first such field.
 pub fn read(mut object: Value) -> Result<Group, ReadError> {
     let mut take = |name: &str| object.get_mut(name).map(Value::take).unwrap_or_default();
     let metadata: UsedMetadata = field("metadata", &take("metadata"))?;
@@ -163,8 +163,8 @@ fn parsed(name: &str, text: &str) -> Result<Value, ReadError> {
     })
 }
 
-/// Reads one field of the object. Where in it something is wrong is only looked for when something is: keeping track of that takes as
-/// long as reading.
+/// Deserialises one top-level field. The path of an error is found in a second pass, because tracking paths doubles the
+/// parsing time.
 fn field<T: DeserializeOwned>(name: &str, value: &Value) -> Result<T, ReadError> {
     T::deserialize(value).or_else(|_| {
         serde_path_to_error::deserialize(value).map_err(|error| {
@@ -196,10 +196,10 @@ impl From<UsedMetadata> for ObjectMeta {
     }
 }
 
-/// The status as it is written to the API server.
+/// Serialises the status for the API server.
 ///
 /// # Errors
-/// When a value has no JSON form, which the types of the status do not allow.
+/// When serialisation fails, which the status types rule out.
 pub fn status_value(status: &GroupStatus) -> Result<Value, serde_json::Error> {
     serde_json::to_value(StatusBlock(status.clone()))
 }

@@ -1,10 +1,10 @@
-//! The custom resource: what people write into the spec, with its defaults.
+//! The custom resource: the spec and its defaults.
 
+use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{
     DnsSpec, DragonflySpec, GroupSpec, PlannedFailoverSpec, ReplicationSpec, SemiSyncSpec, SidecarSpec,
     SplitBrainPolicySpec, WriteLeaseSpec,
 };
-use bloodraven_types::words::Durability;
 use bloodraven_types::{ConfigDuration, SiteSpec};
 use kube::CustomResource;
 use schemars::JsonSchema;
@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::status::StatusBlock;
 
-/// A group of MySQL sites of which one is primary.
+/// The desired state of a group of MySQL sites, one of which is the primary.
 #[expect(
     clippy::duplicated_attributes,
-    reason = "columns of one type are no duplicates; the lint reads the printcolumn lists as one"
+    reason = "the lint mistakes printcolumns of the same type for duplicates"
 )]
 #[derive(CustomResource, Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[kube(
@@ -27,7 +27,7 @@ use crate::status::StatusBlock;
     namespaced,
     status = "StatusBlock",
     derive = "PartialEq",
-    doc = "A group of MySQL sites of which one is primary, and what is known of moving that role.",
+    doc = "A group of MySQL sites with one primary, and the state of its failovers.",
     printcolumn(name = "Active", type_ = "string", json_path = ".status.activeSite"),
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.plannedFailover.phase"),
     printcolumn(
@@ -39,55 +39,56 @@ use crate::status::StatusBlock;
 )]
 #[serde(rename_all = "camelCase")]
 pub struct MysqlFailoverGroupSpec {
-    /// The sites, 2 to 16, at least two of them PrimaryCandidate. A site can be added but never removed or renamed.
+    /// The sites of the group: 2 to 16, of which at least two have the role PrimaryCandidate. Sites can be added, but
+    /// not removed or renamed.
     #[schemars(length(min = 2, max = 16))]
     pub sites: Vec<SiteSpec>,
-    /// The least time between a failover and the next planned one; 0 switches it off.
+    /// The minimum time between a failover and the next planned failover. 0 disables the cooldown.
     #[serde(default = "default_failover_cooldown")]
     pub failover_cooldown: ConfigDuration,
     /// How often each site is probed.
     #[serde(default = "default_poll_interval")]
     pub poll_interval: ConfigDuration,
-    /// How many failed probes in a row make a site unreachable.
+    /// The number of consecutive failed probes after which a site is considered unreachable.
     #[serde(default = "default_failure_threshold")]
     #[schemars(range(min = 1, max = 100))]
     pub failure_threshold: u32,
-    /// How many probes in a row make a site writable.
+    /// The number of consecutive probes that must find a site writable before it is considered writable.
     #[serde(default = "default_recovery_threshold")]
     #[schemars(range(min = 1, max = 100))]
     pub recovery_threshold: u32,
-    /// The defaults of planned failovers.
+    /// Default settings for planned failovers.
     #[serde(default)]
     pub planned_failover: PlannedFailoverSpec,
-    /// The cache beside MySQL.
+    /// The cache that fails over together with MySQL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dragonfly: Option<DragonflySpec>,
-    /// The DNS record that follows the primary.
+    /// The DNS record that points to the primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns: Option<DnsSpec>,
-    /// The sidecars beside the servers, and the write lease that they hold.
+    /// Settings for the sidecars and the write lease that they hold.
     #[serde(default)]
     pub sidecar: SidecarSpec,
-    /// Whether there is a write lease at all.
+    /// Enables or disables the write lease.
     #[serde(default)]
     pub write_lease: WriteLeaseSpec,
-    /// Which site wins where the histories do not tell.
+    /// Which site is preferred when the GTID histories do not decide.
     #[serde(default)]
     pub split_brain_policy: SplitBrainPolicySpec,
-    /// How far behind a replica may be.
+    /// Limits on replication lag, data loss and commit stalls.
     #[serde(default)]
     pub replication: ReplicationSpec,
-    /// When a client is told that its write is durable: `Async` when the primary has it, `SemiSync` when other sites have received it
-    /// too, so that an emergency loses nothing that was acknowledged.
+    /// When a commit is acknowledged to the client. `Async`: once the primary has it. `SemiSync`: once other sites have
+    /// also received it, so that an emergency failover loses no acknowledged write.
     #[serde(default = "default_durability")]
     pub durability: Durability,
-    /// What `durability: SemiSync` asks for.
+    /// Settings for `durability: SemiSync`.
     #[serde(default)]
     pub semi_sync: SemiSyncSpec,
-    /// How long replacing a site's data by another site's may take.
+    /// The timeout for recloning a site from another site.
     #[serde(default = "default_clone_timeout")]
     pub clone_timeout: ConfigDuration,
-    /// How long ending the sessions that applications still have at a former primary may take.
+    /// The timeout for killing the application sessions that remain on a former primary.
     #[serde(default = "default_connection_drain_timeout")]
     pub connection_drain_timeout: ConfigDuration,
 }

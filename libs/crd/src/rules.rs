@@ -1,4 +1,4 @@
-//! The bounds of the spec, in one table that the schema's CEL rules and the Rust validation are both made from.
+//! The bounds of the spec. Both the CEL rules and the Rust validation are generated from this table.
 
 use std::time::Duration;
 
@@ -6,17 +6,17 @@ use bloodraven_types::{ConfigDuration, GroupSpec, bounds};
 
 /// One duration of the spec and its bounds (PF-SET-01).
 pub(crate) struct DurationRule {
-    /// The path below `spec`, dots between fields.
+    /// The dotted path below `spec`.
     pub(crate) path: &'static str,
-    /// The shortest, as text.
+    /// The minimum, as written in the CEL rule.
     pub(crate) shortest: &'static str,
-    /// The longest, as text.
+    /// The maximum, as written in the CEL rule.
     pub(crate) longest: &'static str,
-    /// The shortest.
+    /// The minimum.
     pub(crate) least: Duration,
-    /// The longest.
+    /// The maximum.
     pub(crate) most: Duration,
-    /// Reads the value; absent when its block is absent.
+    /// Reads the value. Returns `None` when the enclosing block is absent.
     pub(crate) value: fn(&GroupSpec) -> Option<ConfigDuration>,
 }
 
@@ -140,11 +140,11 @@ pub(crate) struct NodeRule {
     pub(crate) path: &'static str,
     /// The rule.
     pub(crate) rule: &'static str,
-    /// What the API server says when it does not hold.
+    /// The API server's error message when the rule fails.
     pub(crate) message: &'static str,
 }
 
-/// The rules that are not about one duration.
+/// The rules other than the bounds of a single duration.
 pub(crate) const NODES: &[NodeRule] = &[
     NodeRule {
         path: "sites",
@@ -154,7 +154,7 @@ pub(crate) const NODES: &[NodeRule] = &[
     NodeRule {
         path: "sites",
         rule: "oldSelf.all(old, self.exists(site, site.name == old.name))",
-        message: "a site can never be removed or renamed; make a new group instead",
+        message: "a site can never be removed or renamed; create a new group instead",
     },
     NodeRule {
         path: "sidecar",
@@ -164,7 +164,7 @@ pub(crate) const NODES: &[NodeRule] = &[
     NodeRule {
         path: "",
         rule: "self.durability != 'SemiSync' || self.sites.filter(site, site.role != 'ReadOnly').size() > self.semiSync.waitCount",
-        message: "semiSync.waitCount is more than there are PrimaryCandidate and DisasterRecovery sites beside the primary",
+        message: "semiSync.waitCount must not exceed the number of PrimaryCandidate and DisasterRecovery sites other than the primary",
     },
     NodeRule {
         path: "",
@@ -177,7 +177,7 @@ pub(crate) const NODES: &[NodeRule] = &[
 mod tests {
     use super::*;
 
-    /// The bounds that the API server is told are those that the Rust validation holds. spec: PF-SET-01
+    /// The CEL rules and the Rust validation enforce the same bounds. spec: PF-SET-01
     #[test]
     fn the_two_forms_of_each_bound_agree() {
         for rule in DURATIONS {

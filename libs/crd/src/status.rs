@@ -1,4 +1,4 @@
-//! The status as it is stored: ours, or with a planned-failover block that something else wrote.
+//! The stored status, which may contain a `plannedFailover` block written by another implementation.
 
 use std::borrow::Cow;
 
@@ -10,18 +10,19 @@ use serde_json::Value;
 /// The key of the run record.
 const PLANNED_FAILOVER: &str = "plannedFailover";
 
-/// The status block: reads any `plannedFailover`, and writes back what it read.
+/// The status block. It accepts any `plannedFailover` value and writes it back unchanged.
 ///
-/// A block without run id or with a phase that no longer exists is kept in [`GroupStatus::legacy_run`] (PF-DUR-10), so
-/// that one such block does not hide the rest of the group.
+/// A block with no run ID or with an obsolete phase is kept in [`GroupStatus::legacy_run`] (PF-DUR-10), so that the
+/// rest of the group stays readable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StatusBlock(pub GroupStatus);
 
 impl StatusBlock {
-    /// Reads the block as the API server sent it. Only one that something else wrote, or that cannot be read, is looked at part by part.
+    /// Parses the status as the API server sent it. Falls back to parsing `plannedFailover` separately only if the
+    /// direct parse fails.
     ///
     /// # Errors
-    /// When a field other than `plannedFailover` has another form than its type.
+    /// When a field other than `plannedFailover` does not match its type.
     pub(crate) fn from_text(text: &str) -> Result<Self, serde_json::Error> {
         match serde_json::from_str(text) {
             Ok(status) => Ok(Self(status)),

@@ -1,41 +1,41 @@
-//! The rules of the spec, told all at once: which field, which value, what is wrong with it and what to write.
+//! Spec validation. Reports all problems at once, each with the field, its value, the problem and the fix.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
+use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{DnsUpdateSpec, SpecProblem};
-use bloodraven_types::words::Durability;
 use bloodraven_types::{Group, GroupSpec, SiteRole, SiteSpec};
 
 use crate::rules::DURATIONS;
 
 /// How many sites a group may have.
 const SITES: RangeInclusive<usize> = 2..=16;
-/// How many probes a threshold may be.
+/// The allowed range of a probe threshold.
 const THRESHOLD: RangeInclusive<u32> = 1..=100;
 /// How many sites a write may wait for.
 const WAIT_COUNT: RangeInclusive<u32> = 1..=15;
 /// The time to live of a DNS record, in seconds.
 const TTL: RangeInclusive<u32> = 1..=86_400;
-/// The longest name of a site, which is the value of a label.
+/// The maximum length of a site name, which is used as a label value.
 const NAME_LENGTH: usize = 63;
-/// The longest name of a group whose nodes are tainted: it ends the taint's name, after `db-readonly-`.
+/// The maximum length of the name of a group that taints nodes. The taint key is `db-readonly-` followed by the name.
 const TAINTING_NAME_LENGTH: usize = 51;
-/// The longest host name.
+/// The maximum length of a host name.
 const HOST_LENGTH: usize = 253;
 
-/// One thing that is wrong with a spec.
+/// One validation error in a spec.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// The field, as `spec.sites[0].port`.
+    /// The field path, such as `spec.sites[0].port`.
     pub field: String,
-    /// Its value.
+    /// The invalid value.
     pub value: String,
-    /// What is wrong with it.
+    /// The problem, phrased to follow "which".
     pub problem: String,
-    /// What to write instead.
+    /// The suggested fix.
     pub fix: String,
 }
 
@@ -64,10 +64,10 @@ impl From<Problem> for SpecProblem {
     }
 }
 
-/// Every problem of a spec, in the order of its fields; none when it can be acted on (PF-SET-01).
+/// Returns every problem of a spec, in field order. A spec with no problems is safe to act on (PF-SET-01).
 pub fn validate(spec: &GroupSpec) -> Vec<Problem> {
     let mut problems = Problems::default();
-    sites(spec, &mut problems);
+    validate_sites(spec, &mut problems);
     for rule in DURATIONS {
         if let Some(value) = (rule.value)(spec)
             && !(rule.least..=rule.most).contains(&value.get())
@@ -76,24 +76,24 @@ pub fn validate(spec: &GroupSpec) -> Vec<Problem> {
                 format!("spec.{}", rule.path),
                 value.to_string(),
                 "is out of bounds",
-                format!("write a duration from {} to {}", rule.shortest, rule.longest),
+                format!("use a duration from {} to {}", rule.shortest, rule.longest),
             );
         }
     }
-    sidecar(spec, &mut problems);
-    semi_sync(spec, &mut problems);
+    validate_sidecar(spec, &mut problems);
+    validate_semi_sync(spec, &mut problems);
     let thresholds = [
         ("spec.failureThreshold", spec.failure_threshold),
         ("spec.recoveryThreshold", spec.recovery_threshold),
     ];
     for (field, value) in thresholds {
-        problems.number(field, value, &THRESHOLD);
+        problems.check_range(field, value, &THRESHOLD);
     }
-    dns(spec, &mut problems);
+    validate_dns(spec, &mut problems);
     problems.0
 }
 
-/// The problems of a group's spec, and the sites that its status knows and its spec no longer has.
+/// Validates a group's spec and name, and reports sites that are in the status but no longer in the spec.
 pub fn validate_group(group: &Group) -> Vec<Problem> {
     let mut problems = Problems(validate(&group.spec));
     let has_taints = group.spec.sites.iter().any(SiteSpec::has_tainted_nodes);
@@ -101,8 +101,8 @@ pub fn validate_group(group: &Group) -> Vec<Problem> {
         problems.add(
             "metadata.name".to_owned(),
             quoted(&group.key.name),
-            "is too long for the taint of nodes that taintNodeSelector asks for",
-            format!("leave taintNodeSelector out, or name the group with at most {TAINTING_NAME_LENGTH} characters"),
+            "is too long for the node taint that taintNodeSelector requires",
+            format!("remove taintNodeSelector, or use a group name of at most {TAINTING_NAME_LENGTH} characters"),
         );
     }
     let known = |name: &str| group.spec.sites.iter().any(|site| site.name.as_str() == name);
@@ -111,7 +111,7 @@ pub fn validate_group(group: &Group) -> Vec<Problem> {
             "spec.sites".to_owned(),
             names(&group.spec.sites),
             format!("no longer has the site {:?}", site.name),
-            "put the site back, or make a new group; a site can never be removed or renamed",
+            "restore the site, or create a new group; a site can never be removed or renamed",
         );
     }
     problems.0
@@ -130,9 +130,9 @@ impl Problems {
         });
     }
 
-    fn number(&mut self, field: &str, value: u32, allowed: &RangeInclusive<u32>) {
+    fn check_range(&mut self, field: &str, value: u32, allowed: &RangeInclusive<u32>) {
         if !allowed.contains(&value) {
-            let fix = format!("write a number from {} to {}", allowed.start(), allowed.end());
+            let fix = format!("use a number from {} to {}", allowed.start(), allowed.end());
             self.add(field.to_owned(), value.to_string(), "is out of bounds", fix);
         }
     }
@@ -143,7 +143,7 @@ fn names(sites: &[SiteSpec]) -> String {
     format!("[{}]", names.join(", "))
 }
 
-fn sites(spec: &GroupSpec, problems: &mut Problems) {
+fn validate_sites(spec: &GroupSpec, problems: &mut Problems) {
     let field = || "spec.sites".to_owned();
     if !SITES.contains(&spec.sites.len()) {
         let (least, most) = (SITES.start(), SITES.end());
@@ -164,7 +164,7 @@ fn sites(spec: &GroupSpec, problems: &mut Problems) {
             field(),
             names(&spec.sites),
             format!("has {candidates} sites with the role PrimaryCandidate"),
-            "give at least two sites that role, so that there is one to move to",
+            "give at least two sites that role, so that a failover has a target",
         );
     }
     let (mut seen, mut endpoints) = (BTreeSet::new(), BTreeSet::new());
@@ -174,32 +174,32 @@ fn sites(spec: &GroupSpec, problems: &mut Problems) {
             problems.add(
                 format!("{path}.name"),
                 quoted(item.name.as_str()),
-                "is the name of another site too",
-                "give each site a name of its own",
+                "is already the name of another site",
+                "give each site a unique name",
             );
         }
-        // A server may take administrators on its one port.
+        // A site's `adminPort` may equal its own `port`.
         let own_ports: BTreeSet<u16> = [Some(item.port), item.admin_port].into_iter().flatten().collect();
         for port in own_ports {
             if !endpoints.insert((item.host.to_ascii_lowercase(), port)) {
                 problems.add(
                     path.clone(),
                     format!("{}:{port}", item.host),
-                    "is the address of another site too",
-                    "give each site a server of its own",
+                    "is already the address of another site",
+                    "give each site its own server",
                 );
             }
         }
-        site(spec, item, &path, problems);
+        validate_site(spec, item, &path, problems);
     }
 }
 
-fn site(spec: &GroupSpec, site: &SiteSpec, path: &str, problems: &mut Problems) {
+fn validate_site(spec: &GroupSpec, site: &SiteSpec, path: &str, problems: &mut Problems) {
     if !is_label(site.name.as_str()) {
         problems.add(
             format!("{path}.name"),
             quoted(site.name.as_str()),
-            "is no DNS label",
+            "is not a valid DNS label",
             format!("use 1 to {NAME_LENGTH} lower-case letters, digits and inner hyphens"),
         );
     }
@@ -208,7 +208,7 @@ fn site(spec: &GroupSpec, site: &SiteSpec, path: &str, problems: &mut Problems) 
             format!("{path}.host"),
             quoted(&site.host),
             "is neither a host name nor an IP address",
-            "write the bare name or address; the port has a field of its own",
+            "use only the name or address; the port is a separate field",
         );
     }
     let ports = [
@@ -221,8 +221,8 @@ fn site(spec: &GroupSpec, site: &SiteSpec, path: &str, problems: &mut Problems) 
             problems.add(
                 format!("{path}.{field}"),
                 "0".to_owned(),
-                "is no port",
-                "write a number from 1 to 65535",
+                "is not a valid port",
+                "use a number from 1 to 65535",
             );
         }
     }
@@ -230,12 +230,12 @@ fn site(spec: &GroupSpec, site: &SiteSpec, path: &str, problems: &mut Problems) 
         ("podSelector", &site.pod_selector),
         ("taintNodeSelector", &site.taint_node_selector),
     ] {
-        for (key, value) in selector.iter().filter(|(key, value)| !is_selected(key, value)) {
+        for (key, value) in selector.iter().filter(|(key, value)| !is_selector_label(key, value)) {
             problems.add(
                 format!("{path}.{field}"),
                 format!("{key}: {value:?}"),
-                "is no label of Kubernetes",
-                "write labels as kubectl shows them, like zone: west",
+                "is not a valid Kubernetes label",
+                "use labels as kubectl shows them, such as zone: west",
             );
         }
     }
@@ -244,39 +244,40 @@ fn site(spec: &GroupSpec, site: &SiteSpec, path: &str, problems: &mut Problems) 
         None if needs_address => problems.add(
             format!("{path}.lbIP"),
             "missing".to_owned(),
-            format!("leaves spec.dns nothing to point at while {} is primary", site.name),
-            "write the IP address that clients of this site connect to",
+            format!("leaves spec.dns without an address while {} is primary", site.name),
+            "set the IP address that clients of this site connect to",
         ),
         Some(text) if text.parse::<IpAddr>().is_err() => problems.add(
             format!("{path}.lbIP"),
             quoted(text),
-            "is no IP address",
-            "write an IPv4 or IPv6 address",
+            "is not an IP address",
+            "use an IPv4 or IPv6 address",
         ),
         None | Some(_) => {}
     }
 }
 
-/// Two renewals may fail before the lease runs out.
-fn sidecar(spec: &GroupSpec, problems: &mut Problems) {
+/// The lease must survive two failed renewals.
+fn validate_sidecar(spec: &GroupSpec, problems: &mut Problems) {
     let (timeout, interval) = (spec.sidecar.lease_timeout, spec.sidecar.peer_check_interval);
-    // In whole seconds, as the API server compares them.
+    // Compare whole seconds, as the CEL rule does.
     if timeout.get().as_secs() < interval.get().as_secs() * 3 {
         problems.add(
             "spec.sidecar.leaseTimeout".to_owned(),
             timeout.to_string(),
             format!("is less than three times peerCheckInterval ({interval})"),
-            "write a longer leaseTimeout or a shorter peerCheckInterval",
+            "increase leaseTimeout or decrease peerCheckInterval",
         );
     }
 }
 
-/// Whichever site is primary, the others that may acknowledge must be as many as a write waits for: nothing ever falls back to fewer.
-fn semi_sync(spec: &GroupSpec, problems: &mut Problems) {
+/// Whichever site is the primary, at least `waitCount` other sites must be able to acknowledge. Semi-synchronous
+/// replication never falls back to fewer.
+fn validate_semi_sync(spec: &GroupSpec, problems: &mut Problems) {
     const FIELD: &str = "spec.semiSync.waitCount";
     let wait_count = spec.semi_sync.wait_count;
     if !WAIT_COUNT.contains(&wait_count) {
-        problems.number(FIELD, wait_count, &WAIT_COUNT);
+        problems.check_range(FIELD, wait_count, &WAIT_COUNT);
         return;
     }
     let acknowledging = spec.sites.iter().filter(|site| site.role.may_acknowledge()).count();
@@ -285,64 +286,64 @@ fn semi_sync(spec: &GroupSpec, problems: &mut Problems) {
         problems.add(
             FIELD.to_owned(),
             wait_count.to_string(),
-            format!("is more than the {others} PrimaryCandidate and DisasterRecovery sites beside the primary"),
-            format!("write {others} or less, or add sites: with too few of them every write would wait for ever"),
+            format!("is more than the {others} PrimaryCandidate and DisasterRecovery sites other than the primary"),
+            format!("use {others} or less, or add sites: with too few, every write would block indefinitely"),
         );
     }
 }
 
-fn dns(spec: &GroupSpec, problems: &mut Problems) {
+fn validate_dns(spec: &GroupSpec, problems: &mut Problems) {
     let Some(dns) = &spec.dns else {
         return;
     };
-    // A record may stand for all names below one.
+    // Wildcard records are allowed.
     let name = dns.hostname.strip_prefix("*.").unwrap_or(&dns.hostname);
     if !is_host_name(name) || name.parse::<IpAddr>().is_ok() {
         problems.add(
             "spec.dns.hostname".to_owned(),
             quoted(&dns.hostname),
-            "is no host name",
-            "write a name like mysql.example.com",
+            "is not a valid host name",
+            "use a name such as mysql.example.com",
         );
     }
-    problems.number("spec.dns.ttl", dns.ttl, &TTL);
+    problems.check_range("spec.dns.ttl", dns.ttl, &TTL);
     if let Some(update) = &dns.rfc2136 {
-        dns_update(&dns.hostname, update, problems);
+        validate_dns_update(&dns.hostname, update, problems);
     }
 }
 
-fn dns_update(hostname: &str, update: &DnsUpdateSpec, problems: &mut Problems) {
+fn validate_dns_update(hostname: &str, update: &DnsUpdateSpec, problems: &mut Problems) {
     let path = |field: &str| format!("spec.dns.rfc2136.{field}");
     if !is_host(&update.server) {
         problems.add(
             path("server"),
             quoted(&update.server),
             "is neither a host name nor an IP address",
-            "write the bare name or address of the zone's primary name server; the port has a field of its own",
+            "use only the name or address of the zone's primary name server; the port is a separate field",
         );
     }
     if update.port == 0 {
         problems.add(
             path("port"),
             "0".to_owned(),
-            "is no port",
-            "write a number from 1 to 65535",
+            "is not a valid port",
+            "use a number from 1 to 65535",
         );
     }
     if !is_in_zone(hostname, &update.zone) {
         problems.add(
             path("zone"),
             quoted(&update.zone),
-            format!("does not hold spec.dns.hostname {hostname:?}"),
-            "write the zone that the name is in, like example.com for mysql.example.com",
+            format!("does not contain spec.dns.hostname {hostname:?}"),
+            "use the zone that contains the name, such as example.com for mysql.example.com",
         );
     }
     if !is_key_name(&update.key_name) {
         problems.add(
             path("keyName"),
             quoted(&update.key_name),
-            "is no name of a key",
-            "write it as the name server's configuration does",
+            "is not a valid key name",
+            "use the key name from the name server's configuration",
         );
     }
     for (field, value) in [("secretName", &update.secret_name), ("secretKey", &update.secret_key)] {
@@ -351,7 +352,7 @@ fn dns_update(hostname: &str, update: &DnsUpdateSpec, problems: &mut Problems) {
                 path(field),
                 quoted(value),
                 "is empty",
-                "name the Secret in the group's namespace, and its entry, that hold the key",
+                "specify the Secret in the group's namespace and the entry that contains the TSIG key",
             );
         }
     }
@@ -370,8 +371,8 @@ fn is_label(text: &str) -> bool {
             .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-')
 }
 
-/// Whether a selector's label can be written as one: an optional prefix and a name, and a value of at most 63 characters.
-fn is_selected(key: &str, value: &str) -> bool {
+/// Whether a selector entry is a valid label: an optional prefix, a name, and a value of at most 63 characters.
+fn is_selector_label(key: &str, value: &str) -> bool {
     let name = key.split_once('/').map_or(key, |(_, name)| name);
     let plain = |text: &str| {
         text.len() <= NAME_LENGTH
@@ -387,14 +388,14 @@ fn is_selected(key: &str, value: &str) -> bool {
     prefix && plain(name) && (value.is_empty() || plain(value))
 }
 
-/// Whether a host name is a zone's own name or below it.
+/// Whether a host name is the zone's apex or below it.
 fn is_in_zone(hostname: &str, zone: &str) -> bool {
     let plain = |name: &str| name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
     let (hostname, zone) = (plain(hostname), plain(zone));
     !zone.is_empty() && format!(".{hostname}").ends_with(&format!(".{zone}"))
 }
 
-/// Keys are named like hosts, with underscores as people use them.
+/// Key names follow the rules for host names, but may also contain underscores.
 fn is_key_name(text: &str) -> bool {
     let name = text.strip_suffix('.').unwrap_or(text);
     let fits = |label: &str| {
@@ -406,7 +407,7 @@ fn is_key_name(text: &str) -> bool {
     text.len() <= HOST_LENGTH && name.split('.').all(fits)
 }
 
-/// An address, an IPv6 one also in brackets, or a name.
+/// Whether the text is an IP address, a bracketed IPv6 address, or a host name.
 fn is_host(text: &str) -> bool {
     let in_brackets = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     text.parse::<IpAddr>().is_ok()
@@ -414,7 +415,7 @@ fn is_host(text: &str) -> bool {
         || is_host_name(text)
 }
 
-/// A name as resolvers take it: many have underscores, Docker's among them.
+/// Whether resolvers accept the name. Underscores are allowed because many names, including Docker's, contain them.
 fn is_host_name(text: &str) -> bool {
     let name = text.strip_suffix('.').unwrap_or(text);
     text.len() <= HOST_LENGTH && name.to_ascii_lowercase().replace('_', "x").split('.').all(is_label)

@@ -1,4 +1,4 @@
-//! The Argo CD health check in `k8s/argocd`, run by a real Lua of the version that Argo CD has.
+//! The Argo CD health check in `k8s/argocd`, run on the Lua version that Argo CD uses.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -11,7 +11,7 @@ use std::path::Path;
 use mlua::{Lua, LuaSerdeExt, Table};
 use serde_json::{Value, json};
 
-/// The check as it is in the manifest.
+/// Reads the health check script from the manifest.
 fn script() -> String {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../k8s/argocd/health.yaml");
     let patch: Value = serde_saphyr::from_str(&std::fs::read_to_string(file).unwrap()).unwrap();
@@ -23,7 +23,7 @@ fn script() -> String {
         .to_owned()
 }
 
-/// What the check says of an object.
+/// Returns the check's status and message for an object.
 fn health(object: &Value) -> (String, String) {
     let lua = Lua::new();
     lua.globals().set("obj", lua.to_value(object).unwrap()).unwrap();
@@ -46,7 +46,7 @@ fn condition(status: &str) -> Value {
     ])
 }
 
-/// A group is Degraded while the condition is True, whatever else is well, and Healthy again once it is acknowledged.
+/// A group is Degraded while `AutomaticFailoverHeld` is True, and Healthy again once the hold is acknowledged.
 /// spec: PF-GIT-01
 #[test]
 fn a_held_group_is_degraded() {
@@ -60,7 +60,7 @@ fn a_held_group_is_degraded() {
     assert_eq!(health(&group(status)).0, "Healthy");
 }
 
-/// A group whose replicas are joining is Progressing, and Degraded when one has not come for ten minutes.
+/// A group whose replicas are joining is Progressing, and Degraded if one has not joined after ten minutes.
 #[test]
 fn a_replica_that_never_joins_degrades_the_group() {
     for (since, expected) in [
@@ -77,7 +77,8 @@ fn a_replica_that_never_joins_degrades_the_group() {
     }
 }
 
-/// A hold that only its record or only its marker carries degrades the group as well; a marker of another end does not.
+/// A hold that appears only in the status record or only in the terminal marker also degrades the group, while a marker
+/// with another outcome does not.
 /// spec: PF-GIT-01, PF-HLD-03
 #[test]
 fn a_hold_without_its_condition_degrades_too() {
@@ -98,7 +99,7 @@ fn a_hold_without_its_condition_degrades_too() {
     }
 }
 
-/// Without a hold the check follows the run and the active site, and it bears an object with nothing in it.
+/// Without a hold, the health depends on the run and the active site, and the check tolerates an empty object.
 #[test]
 fn the_rest_of_the_health() {
     let mut running = settled();

@@ -1,4 +1,4 @@
-//! The committed definition is the generated one, and says what the interface promises.
+//! The committed CRD matches the generated one and the documented interface.
 #![expect(clippy::panic, reason = "a helper of a test fails by panicking")]
 
 use std::path::Path;
@@ -18,7 +18,7 @@ fn at<'a>(value: &'a Value, pointer: &str) -> &'a Value {
 
 const SCHEMA: &str = "/spec/versions/0/schema/openAPIV3Schema";
 
-/// The file that people apply is the one the types generate; with `UPDATE_GOLDEN` set it is written first.
+/// The committed CRD matches the one generated from the types. `UPDATE_GOLDEN` rewrites it first.
 #[test]
 fn the_committed_definition_is_the_generated_one() {
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
@@ -58,7 +58,7 @@ fn names_and_columns_are_those_of_the_interface() {
     );
 }
 
-/// Defaults, bounds and rules of the planned-failover settings stand in the schema. spec: PF-SET-01
+/// The schema has the defaults, bounds and rules of the planned failover settings. spec: PF-SET-01
 #[test]
 fn the_settings_are_bounded_in_the_schema() {
     let definition = definition().unwrap();
@@ -99,7 +99,7 @@ fn the_settings_are_bounded_in_the_schema() {
     assert_eq!(sites["x-kubernetes-list-map-keys"], json!(["name"]));
 }
 
-/// The schema is structural: no references, no nullable fields, and none of the rules is left for old servers.
+/// The schema is structural, without references or nullable fields, and its variant for old servers has no CEL rules.
 #[test]
 fn the_schema_suits_every_server() {
     let definition = definition().unwrap();
@@ -114,7 +114,8 @@ fn the_schema_suits_every_server() {
     );
 }
 
-/// The run record is described but not bound, so that an older block stays readable and replaceable. spec: PF-DUR-10
+/// The schema describes but does not constrain the run record, so a legacy block stays readable and replaceable.
+/// spec: PF-DUR-10
 #[test]
 fn the_run_record_is_not_bound() {
     let definition = definition().unwrap();

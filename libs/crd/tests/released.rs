@@ -1,4 +1,5 @@
-//! What the first release's definition takes is taken: `golden/released-fields.json` has its fields, without descriptions.
+//! The CRD accepts everything that the first release's CRD accepted. `golden/released-fields.json` has that release's
+//! fields, without descriptions.
 #![expect(clippy::panic, reason = "a helper of a test fails by panicking")]
 
 use std::collections::BTreeMap;
@@ -6,10 +7,10 @@ use std::collections::BTreeMap;
 use bloodraven_crd::definition;
 use serde_json::{Map, Value};
 
-/// What a field is, without the fields inside it.
+/// The schema of one field.
 type Field = Map<String, Value>;
 
-/// The definition's fields, by path.
+/// Collects the schema's fields by path.
 fn fields(path: &str, schema: &Value, found: &mut BTreeMap<String, Field>) {
     let own = schema
         .as_object()
@@ -25,7 +26,7 @@ fn fields(path: &str, schema: &Value, found: &mut BTreeMap<String, Field>) {
     }
 }
 
-/// What stays as it is.
+/// Schema keywords that must not change.
 const UNCHANGED: [&str; 8] = [
     "type",
     "default",
@@ -37,7 +38,7 @@ const UNCHANGED: [&str; 8] = [
     "x-kubernetes-list-map-keys",
 ];
 
-/// Why a value that was good for the released field may be refused, or mean something else.
+/// Returns the reason, if any, why a value that was valid for the released field may be rejected or change meaning.
 fn narrower(released: &Field, current: &Field) -> Option<String> {
     let number = |field: &Field, key| field.get(key).and_then(Value::as_f64);
     let list = |field: &Field, key| field.get(key).and_then(Value::as_array).cloned().unwrap_or_default();
@@ -82,7 +83,7 @@ fn narrower(released: &Field, current: &Field) -> Option<String> {
     added.map(|field| format!("{field} has to be there"))
 }
 
-/// Every field of the first release is there, and takes at least the values that it took. spec: X-VER-01
+/// Every field of the first release still exists and accepts at least the same values. spec: X-VER-01
 #[test]
 fn a_released_group_is_taken() {
     let released: BTreeMap<String, Field> = serde_json::from_str(include_str!("golden/released-fields.json")).unwrap();

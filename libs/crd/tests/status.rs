@@ -1,4 +1,4 @@
-//! The status reads and writes as the interface shows it, also where something older wrote it.
+//! The status is read and written in its documented form, including blocks written by an older operator.
 #![expect(clippy::unwrap_used, reason = "a helper of a test fails by panicking")]
 
 use bloodraven_crd::{StatusBlock, read, status_value};
@@ -22,7 +22,7 @@ fn object(status: &Value) -> Value {
     })
 }
 
-/// The example of a succeeded run reads as our record and is written back with the same fields and values.
+/// The example of a succeeded run deserializes and serializes back to the same fields and values.
 /// spec: PF-OBS-06
 #[test]
 fn the_succeeded_example_round_trips() {
@@ -32,8 +32,8 @@ fn the_succeeded_example_round_trips() {
     assert_eq!(status_value(&status.0).unwrap(), golden());
 }
 
-/// A block without run id, or with a phase that no longer exists, leaves the group readable and is written back as it
-/// was. spec: PF-DUR-10
+/// A block without a run id, or with an obsolete phase, leaves the group readable and is written back unchanged.
+/// spec: PF-DUR-10
 #[test]
 fn an_older_block_does_not_hide_the_group() {
     let older = [
@@ -51,7 +51,7 @@ fn an_older_block_does_not_hide_the_group() {
     }
 }
 
-/// A run of ours takes the place of an older block.
+/// A current run record replaces a legacy block.
 #[test]
 fn a_run_of_ours_replaces_an_older_block() {
     let ours: StatusBlock = serde_json::from_value(golden()).unwrap();
@@ -79,7 +79,7 @@ fn absent_settings_have_their_defaults() {
     assert_eq!(group.key.to_string(), "default/orders");
 }
 
-/// What cannot be read is named by its path.
+/// The error for an unreadable field gives its path.
 #[test]
 fn unreadable_fields_are_named() {
     let mut object = object(&json!({}));
@@ -94,7 +94,7 @@ fn unreadable_fields_are_named() {
     assert!(read(object).unwrap_err().to_string().contains("metadata.uid"));
 }
 
-/// A group whose spec and status have fields of a newer version is still read, and what this version knows of it holds.
+/// A group with fields from a newer version is still readable, and the known fields keep their values.
 /// spec: X-VER-01
 #[test]
 fn a_newer_group_is_readable() {

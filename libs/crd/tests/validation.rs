@@ -1,4 +1,4 @@
-//! Everything that is wrong with a spec is told at once, with field, value and fix.
+//! Validation reports all problems of a spec at once, each with its field, value and fix.
 #![expect(clippy::unwrap_used, reason = "a helper of a test fails by panicking")]
 
 use bloodraven_crd::{Problem, read, validate, validate_group};
@@ -38,7 +38,7 @@ fn fields(problems: &[Problem]) -> Vec<&str> {
     problems.iter().map(|problem| problem.field.as_str()).collect()
 }
 
-/// A sound spec has no problem, with the cooldown switched off and every bound at its end. spec: PF-SET-01
+/// A valid spec has no problems, even with the cooldown disabled and timers at their bounds. spec: PF-SET-01
 #[test]
 fn a_sound_spec_has_no_problems() {
     assert_eq!(validate(&spec(sound())), []);
@@ -48,7 +48,7 @@ fn a_sound_spec_has_no_problems() {
     assert_eq!(validate(&spec(ends)), []);
 }
 
-/// The example that people start from has no problem.
+/// The shipped example is valid.
 #[test]
 fn the_shipped_example_is_sound() {
     let mut object: Value = serde_saphyr::from_str(include_str!("../../../k8s/examples/orders.yaml")).unwrap();
@@ -57,7 +57,7 @@ fn the_shipped_example_is_sound() {
     assert_eq!(validate_group(&read(object).unwrap()), []);
 }
 
-/// A program that reads an object is told with it what is wrong with its spec, and whether that makes it doubtful which server a site is.
+/// Reading a group also yields its spec's problems, and whether they make the identity of a site ambiguous.
 /// spec: PF-SET-01
 #[test]
 fn a_read_group_knows_its_problems() {
@@ -68,14 +68,15 @@ fn a_read_group_knows_its_problems() {
     assert!(!read.has_doubtful_sites(), "{:?}", read.problems);
     assert_eq!(
         read.problems[0].to_string(),
-        "spec.pollInterval is 1ms, which is out of bounds; write a duration from 100ms to 1m"
+        "spec.pollInterval is 1ms, which is out of bounds; use a duration from 100ms to 1m"
     );
     let mut twins = sound();
     twins["sites"][1]["host"] = json!("10.0.0.1");
     assert!(group(twins, json!({})).has_doubtful_sites());
 }
 
-/// What resolvers and servers take is taken: a name with underscores, an address in brackets, one port for administrators and applications.
+/// Validation accepts a host name with underscores, a bracketed IPv6 address, and an admin port equal to the client
+/// port.
 #[test]
 fn hosts_are_taken_as_people_write_them() {
     let mut sites = sound();
@@ -87,7 +88,7 @@ fn hosts_are_taken_as_people_write_them() {
     assert!(!read.has_doubtful_sites());
 }
 
-/// What the API server takes, programs take too: it compares durations in whole seconds, and a DNS record may stand for all names below one.
+/// Validation accepts what the API server accepts: durations compared in whole seconds, and a wildcard DNS name.
 /// spec: PF-SET-01
 #[test]
 fn what_the_api_server_takes_is_taken() {
@@ -99,7 +100,7 @@ fn what_the_api_server_takes_is_taken() {
     assert_eq!(group(named, json!({})).problems, []);
 }
 
-/// Zero and out-of-range timers are refused, not replaced by their defaults, and all of them are told. spec: PF-SET-01
+/// Zero and out-of-range timers are all reported, not replaced by their defaults. spec: PF-SET-01
 #[test]
 fn all_timers_out_of_bounds_are_told() {
     let mut spec_value = sound();
@@ -120,11 +121,11 @@ fn all_timers_out_of_bounds_are_told() {
     );
     assert_eq!(
         problems[2].to_string(),
-        "spec.plannedFailover.maxLagWait is 0s, which is out of bounds; write a duration from 1s to 1h"
+        "spec.plannedFailover.maxLagWait is 0s, which is out of bounds; use a duration from 1s to 1h"
     );
 }
 
-/// Every kind of mistake in the sites is told with the site's own path.
+/// Every kind of mistake in a site is reported with that site's path.
 #[test]
 fn all_mistakes_in_the_sites_are_told() {
     let problems = validate(&spec(json!({
@@ -158,7 +159,7 @@ fn all_mistakes_in_the_sites_are_told() {
     );
 }
 
-/// A record that the name server is told of needs a server, a zone that holds it, and a key; all of it is told at once.
+/// RFC 2136 updates need a server, a zone that contains the record, and a key; all mistakes are reported at once.
 #[test]
 fn all_mistakes_in_dns_updates_are_told() {
     let with = |update: Value| {
@@ -187,13 +188,13 @@ fn all_mistakes_in_dns_updates_are_told() {
     assert!(
         problems[2]
             .to_string()
-            .contains("does not hold spec.dns.hostname \"orders.example.com\""),
+            .contains("does not contain spec.dns.hostname \"orders.example.com\""),
         "{}",
         problems[2]
     );
 }
 
-/// Writes that wait for more sites than there can be beside the primary would wait for ever; without `SemiSync` nothing waits. spec: SB-05
+/// With `SemiSync`, `waitCount` may not exceed the number of other sites, or writes would block forever. spec: SB-05
 #[test]
 fn writes_wait_for_no_more_sites_than_there_are() {
     let with = |durability: &str, wait_count: u32| {
@@ -207,8 +208,8 @@ fn writes_wait_for_no_more_sites_than_there_are() {
     assert_eq!(fields(&with("Async", 0)), ["spec.semiSync.waitCount"]);
     assert_eq!(
         with("SemiSync", 3)[0].to_string(),
-        "spec.semiSync.waitCount is 3, which is more than the 2 PrimaryCandidate and DisasterRecovery sites beside the primary; \
-         write 2 or less, or add sites: with too few of them every write would wait for ever"
+        "spec.semiSync.waitCount is 3, which is more than the 2 PrimaryCandidate and DisasterRecovery sites other than the primary; \
+         use 2 or less, or add sites: with too few, every write would block indefinitely"
     );
 }
 
@@ -226,7 +227,7 @@ fn the_number_of_sites_is_bounded() {
     }
 }
 
-/// Selectors are labels, and the name of a group that taints nodes fits into the taint's.
+/// Selectors must be valid labels, and the name of a group that taints nodes must fit into the taint key.
 #[test]
 fn selectors_are_labels() {
     let mut value = sound();
@@ -244,7 +245,7 @@ fn selectors_are_labels() {
     );
 }
 
-/// A site that the status knows and the spec has lost is told, for servers that know no transition rules.
+/// A site that is in the status but no longer in the spec is reported, for API servers without transition rules.
 #[test]
 fn a_removed_site_is_told() {
     let status = json!({ "sites": [{ "name": "iad", "state": "writable" }, { "name": "sjc", "state": "read-only" }] });

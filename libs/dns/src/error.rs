@@ -1,4 +1,4 @@
-//! Why the record is not what it should be.
+//! Errors from DNS queries and updates.
 
 use std::io;
 use std::time::Duration;
@@ -10,45 +10,45 @@ use domain::base::name::FromStrError;
 use domain::base::wire::ParseError;
 use domain::tsig::ValidationError;
 
-/// Why the record is not what it should be. None of these shows a key.
+/// An error from a DNS query or update. No variant reveals a key's secret.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Problem {
-    /// A name of the spec is no name in DNS.
-    #[error("spec.dns.{field} is {value:?}, which is no DNS name: {source}")]
+    /// A name in the spec is not a valid DNS name.
+    #[error("spec.dns.{field} is {value:?}, which is not a valid DNS name: {source}")]
     Name {
         field: &'static str,
         value: String,
         #[source]
         source: FromStrError,
     },
-    /// The spec may not lead there.
-    #[error("spec.dns.rfc2136.server is not asked: {0}")]
+    /// The name server is not an allowed host.
+    #[error("spec.dns.rfc2136.server is not allowed: {0}")]
     NotAllowed(#[from] HostNotAllowed),
-    /// The Secret has something else than a key.
-    #[error("the entry {entry} of the Secret {secret} is no key in base64, as tsig-keygen and keymgr print it")]
+    /// The Secret does not contain a valid key.
+    #[error("entry {entry} of Secret {secret} is not a base64-encoded TSIG key, as printed by tsig-keygen or keymgr")]
     Key { secret: String, entry: String },
     /// The message is too long.
-    #[error("the message to the name server cannot be written: {0}")]
+    #[error("cannot build the DNS message: {0}")]
     Written(#[from] PushError),
-    /// There is no connection, or it broke.
+    /// The connection could not be opened or was lost.
     #[error("the name server {server} cannot be reached: {source}")]
     Unreachable {
         server: String,
         #[source]
         source: io::Error,
     },
-    /// The answer took too long.
-    #[error("the name server {server} did not answer within {after:?}")]
+    /// The request timed out.
+    #[error("the name server {server} did not respond within {after:?}")]
     Silent { server: String, after: Duration },
-    /// What came back is no answer to what was asked.
-    #[error("the name server {server} answered something that cannot be read: {source}")]
+    /// The response cannot be parsed.
+    #[error("the name server {server} sent a malformed response: {source}")]
     Unreadable {
         server: String,
         #[source]
         source: ParseError,
     },
-    /// The name server does not accept our signature, or we not its.
-    #[error("the name server {server} and this program do not agree on the key {key}: {what}")]
+    /// The name server rejected the request's signature, or the response's signature is invalid.
+    #[error("TSIG authentication with the name server {server} failed for key {key}: {what}")]
     Signature {
         server: String,
         key: String,
@@ -56,30 +56,30 @@ pub(crate) enum Problem {
         #[source]
         source: ValidationError,
     },
-    /// The name server is none of the zone's.
+    /// The name server is not authoritative for the zone.
     #[error(
-        "the name server {server} has no authority over {name}; spec.dns.rfc2136.server must be the zone's primary"
+        "the name server {server} is not authoritative for {name}; spec.dns.rfc2136.server must be the zone's primary"
     )]
     NotAuthoritative { server: String, name: String },
     /// The name server refused the message.
     #[error("the name server {server} answered {code} to {what}")]
     Refused { server: String, what: String, code: Rcode },
-    /// The name server says NOTAUTH and nothing more, though it has authority over the name.
+    /// The name server is authoritative for the name, but returned NOTAUTH without further detail.
     #[error(
-        "the name server {server} answered NOTAUTH to an update of {name}: it takes none that is signed with the key {key}; compare the \
-         key's name and rights there, and spec.dns.rfc2136.zone"
+        "the name server {server} answered NOTAUTH to an update of {name}: it rejects updates signed with the key {key}; check the \
+         key's name and permissions on the server, and spec.dns.rfc2136.zone"
     )]
     KeyRefused { server: String, name: String, key: String },
-    /// Another program or an administrator changed the record after it was looked at.
-    #[error("the record of {name} was changed by another program in the same moment; it is looked at again")]
+    /// Someone else changed the record between the query and the update.
+    #[error("the record of {name} was modified concurrently; it will be checked again")]
     Changed { name: String },
-    /// A name with an alias takes no other record.
+    /// A name with a CNAME record cannot have other records.
     #[error(
-        "{name} is an alias (CNAME) at the name server {server}, which takes no address beside it; remove the alias"
+        "{name} is an alias (CNAME) at the name server {server}, so it cannot have an address record; remove the alias"
     )]
     Alias { server: String, name: String },
-    /// The update was accepted and is not there.
-    #[error("the name server {server} accepted the update and still answers {found} for {name} instead of {wanted}")]
+    /// The name server accepted the update but does not return the new address.
+    #[error("the name server {server} accepted the update but still returns {found} for {name} instead of {wanted}")]
     NotAnswered {
         server: String,
         name: String,

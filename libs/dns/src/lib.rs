@@ -1,13 +1,12 @@
-//! The DNS adapter: the record that follows the primary, written by dynamic updates (RFC 2136) that are signed with a shared key
-//! (TSIG, RFC 8945), and seen at the zone's primary name server before it counts as written.
+//! The DNS adapter. It points a record at the primary with dynamic updates (RFC 2136) signed with a shared key (TSIG,
+//! RFC 8945). An update counts as complete only once the zone's primary name server returns the new address.
 //!
 //! ```text
-//! look ─► as wanted? done
-//!      └► replace, if it still is what was seen ─► look again ─► as wanted? done, else an error
+//! query ─► up to date? done
+//!       └► replace, if unchanged since the query ─► query again ─► up to date? done, otherwise an error
 //! ```
 //!
-//! Everything goes over TCP: an attacker who cannot read the connection cannot forge such an answer, and an update is carried out once or
-//! not at all.
+//! All messages use TCP, so an off-path attacker cannot forge a response, and an update is applied at most once.
 
 mod error;
 mod messages;

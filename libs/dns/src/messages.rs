@@ -1,4 +1,4 @@
-//! What is said to the name server and what its answers mean; no socket, no clock.
+//! Builds DNS requests and parses responses. This module performs no I/O and does not read the clock.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,35 +10,35 @@ use domain::base::wire::ParseError;
 use domain::base::{Message, MessageBuilder, Rtype, Ttl, UnknownRecordData};
 use domain::rdata::{A, Aaaa, AllRecordData};
 
-/// A name in DNS, always from the root.
+/// An absolute DNS name.
 pub(crate) type Name = domain::base::Name<Vec<u8>>;
-/// The addresses of a name, with the time to live of each.
+/// The addresses of a name, each with its TTL.
 pub(crate) type Addresses = BTreeMap<IpAddr, u32>;
 /// A message that can still be signed.
 pub(crate) type Request = AdditionalBuilder<StreamTarget<Vec<u8>>>;
 
-/// The types of record that hold an address.
+/// The record types that hold an address.
 pub(crate) const TYPES: [Rtype; 2] = [Rtype::A, Rtype::AAAA];
-/// Each message has a connection of its own, so that there is nothing to tell it from.
+/// A constant message ID is enough, because each message has its own connection.
 const ID: u16 = 1;
 
-/// What an answer says about a name.
+/// The result of a query for a name.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Found {
-    /// It has these addresses of the type that was asked for.
+    /// The name's addresses of the queried type.
     Addresses(Addresses),
-    /// It is another name for something.
+    /// The name is an alias (CNAME).
     Alias,
 }
 
-/// Asks for one type of record.
+/// Builds a query for one record type.
 pub(crate) fn question(name: &Name, of: Rtype) -> Result<Request, PushError> {
     let mut question = message(Opcode::QUERY).question();
     question.push((name, of))?;
     Ok(question.additional())
 }
 
-/// Reads the answer to [`question`].
+/// Parses the response to [`question`].
 pub(crate) fn found(name: &Name, answer: &Message<Vec<u8>>) -> Result<Found, ParseError> {
     let mut addresses = Addresses::new();
     for record in answer.answer()?.into_records::<AllRecordData<_, _>>() {
@@ -60,8 +60,8 @@ pub(crate) fn found(name: &Name, answer: &Message<Vec<u8>>) -> Result<Found, Par
     Ok(Found::Addresses(addresses))
 }
 
-/// Puts `with` in the place of every address of the name, on the condition that it still has those of `over` and no other. One
-/// message, which the server carries out whole or not at all (RFC 2136, section 3.7).
+/// Builds an update that replaces all addresses of `name` with `with`, on condition that they are exactly those in
+/// `over`. The server applies the message atomically (RFC 2136, section 3.7).
 pub(crate) fn replacement(zone: &Name, name: &Name, over: &Addresses, with: &Addresses) -> Result<Request, PushError> {
     let mut zone_section = message(Opcode::UPDATE).question();
     zone_section.push((zone, Rtype::SOA))?;
@@ -69,11 +69,11 @@ pub(crate) fn replacement(zone: &Name, name: &Name, over: &Addresses, with: &Add
     for kind in TYPES {
         let seen = || over.keys().copied().filter(|address| type_of(*address) == kind);
         if seen().next().is_none() {
-            // The set does not exist (section 2.4.3).
+            // Prerequisite: the RRset does not exist (section 2.4.3).
             conditions.push((name, Class::NONE, Ttl::ZERO, without_data(kind)))?;
         }
         for address in seen() {
-            // The set is exactly this one (section 2.4.2).
+            // Prerequisite: the RRset has exactly these values (section 2.4.2).
             match address {
                 IpAddr::V4(address) => conditions.push((name, Class::IN, Ttl::ZERO, A::new(address)))?,
                 IpAddr::V6(address) => conditions.push((name, Class::IN, Ttl::ZERO, Aaaa::new(address)))?,
@@ -82,15 +82,15 @@ pub(crate) fn replacement(zone: &Name, name: &Name, over: &Addresses, with: &Add
     }
     let mut updates = conditions.authority();
     for kind in TYPES {
-        // The set is deleted (section 2.5.2).
+        // Delete the RRset (section 2.5.2).
         updates.push((name, Class::ANY, Ttl::ZERO, without_data(kind)))?;
     }
     add(&mut updates, name, with)?;
     Ok(updates.additional())
 }
 
-/// The addresses as errors show them.
-pub(crate) fn shown(addresses: &Addresses) -> String {
+/// Formats addresses for error messages.
+pub(crate) fn format_addresses(addresses: &Addresses) -> String {
     let each: Vec<String> = addresses
         .iter()
         .map(|(address, ttl)| format!("{address} (TTL {ttl})"))
@@ -131,12 +131,12 @@ const fn type_of(address: IpAddr) -> Rtype {
     }
 }
 
-/// Stands for a whole set of records.
+/// Returns empty record data, which refers to a whole set of records.
 fn without_data(kind: Rtype) -> UnknownRecordData<[u8; 0]> {
     match UnknownRecordData::from_octets(kind, []) {
         Ok(data) => data,
-        // Only more than 65535 octets are refused.
-        Err(_) => unreachable!("no data is too long"),
+        // Only data longer than 65535 octets is rejected.
+        Err(_) => unreachable!("empty record data cannot be too long"),
     }
 }
 
@@ -158,19 +158,19 @@ mod tests {
         Message::from_octets(request.finish().as_dgram_slice().to_vec()).unwrap()
     }
 
-    /// The update holds only over what was seen, of both types, and leaves nothing of it.
+    /// The update is conditional on the observed A and AAAA records, and replaces all of them.
     #[test]
     fn an_update_is_conditioned_on_what_was_seen() {
         let over = addresses(&[("192.0.2.1", 60), ("192.0.2.2", 60)]);
         let with = addresses(&[("2001:db8::1", 30)]);
         let message = sent(replacement(&name("example.com"), &name("orders.example.com"), &over, &with).unwrap());
-        let said = |section: domain::base::RecordSection<'_, Vec<u8>>| -> Vec<(Rtype, Class, u32)> {
+        let summarize = |section: domain::base::RecordSection<'_, Vec<u8>>| -> Vec<(Rtype, Class, u32)> {
             let each = section.map(Result::unwrap);
             each.map(|record| (record.rtype(), record.class(), record.ttl().as_secs()))
                 .collect()
         };
         assert_eq!(
-            said(message.prerequisite().unwrap()),
+            summarize(message.prerequisite().unwrap()),
             [
                 (Rtype::A, Class::IN, 0),
                 (Rtype::A, Class::IN, 0),
@@ -178,7 +178,7 @@ mod tests {
             ]
         );
         assert_eq!(
-            said(message.update().unwrap()),
+            summarize(message.update().unwrap()),
             [
                 (Rtype::A, Class::ANY, 0),
                 (Rtype::AAAA, Class::ANY, 0),
@@ -187,7 +187,7 @@ mod tests {
         );
     }
 
-    /// An answer is read whatever the case of its name; records of other names are not the name's own.
+    /// Names in a response are matched case-insensitively, and records of other names are ignored.
     #[test]
     fn answers_are_read_by_name() {
         let mut answer = message(Opcode::QUERY).answer();

@@ -1,4 +1,4 @@
-//! One message to a name server, and its answer.
+//! Exchanges single messages with a name server.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use tokio::net::TcpStream;
 use crate::error::Problem;
 use crate::messages::Request;
 
-/// How long one message may take, its connection and its answer included.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Timeout for one exchange, including the time to connect.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct NameServer<'a> {
     host: &'a str,
@@ -31,32 +31,32 @@ impl<'a> NameServer<'a> {
         }
     }
 
-    /// Its name as errors show it.
+    /// Returns `host:port`, for error messages.
     pub(crate) fn name(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
 
-    /// Sends a message and gives the answer, whatever its code.
-    pub(crate) async fn ask(&self, message: Request) -> Result<Message<Vec<u8>>, Problem> {
+    /// Sends a message and returns the response, regardless of its response code.
+    pub(crate) async fn send(&self, message: Request) -> Result<Message<Vec<u8>>, Problem> {
         let answer = self.exchange(message.finish().as_stream_slice()).await?;
         Message::from_octets(answer).map_err(|_| self.unreadable(ParseError::ShortInput))
     }
 
-    /// Signs a message, sends it and gives the code of the answer. That it was carried out is believed only when the answer is signed.
-    pub(crate) async fn tell(&self, mut message: Request, key: &Key, now: Timestamp) -> Result<Rcode, Problem> {
+    /// Signs and sends a message, and returns the response code. Success is trusted only if the response is signed.
+    pub(crate) async fn send_signed(&self, mut message: Request, key: &Key, now: Timestamp) -> Result<Rcode, Problem> {
         let seconds = u32::try_from(now.inner().as_second()).unwrap_or_default();
         let now = Time48::from_u64(seconds.into());
         let transaction = ClientTransaction::request(key, &mut message, now)?;
-        let mut answer = self.ask(message).await?;
+        let mut answer = self.send(message).await?;
         let code = answer.header().rcode();
         match transaction.answer(&mut answer, now) {
             Ok(()) => Ok(code),
-            // A server that refuses to hear more may refuse to sign that as well.
+            // A server that rejects a request may not sign the rejection.
             Err(ValidationError::ServerUnsigned) if code != Rcode::NOERROR => Ok(code),
             Err(source) => Err(Problem::Signature {
                 server: self.name(),
                 key: key.name().to_string(),
-                what: meaning(&source),
+                what: explain_tsig_error(&source),
                 source,
             }),
         }
@@ -69,7 +69,7 @@ impl<'a> NameServer<'a> {
         }
     }
 
-    /// Each message has a connection of its own: servers end idle ones as they like.
+    /// Opens a new connection for each message, because servers may close idle connections at any time.
     async fn exchange(&self, message: &[u8]) -> Result<Vec<u8>, Problem> {
         let exchange = async {
             let mut stream = TcpStream::connect((self.host, self.port)).await?;
@@ -79,7 +79,7 @@ impl<'a> NameServer<'a> {
             stream.read_exact(&mut answer).await?;
             Ok::<Vec<u8>, std::io::Error>(answer)
         };
-        match tokio::time::timeout(PATIENCE, exchange).await {
+        match tokio::time::timeout(EXCHANGE_TIMEOUT, exchange).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(source)) => Err(Problem::Unreachable {
                 server: self.name(),
@@ -87,19 +87,21 @@ impl<'a> NameServer<'a> {
             }),
             Err(_elapsed) => Err(Problem::Silent {
                 server: self.name(),
-                after: PATIENCE,
+                after: EXCHANGE_TIMEOUT,
             }),
         }
     }
 }
 
-/// What RFC 8945 calls the error, and what to compare.
-const fn meaning(error: &ValidationError) -> &'static str {
+/// Explains a TSIG error, with its name in RFC 8945 and the settings to check.
+const fn explain_tsig_error(error: &ValidationError) -> &'static str {
     match error {
-        ValidationError::ServerBadKey => "the server does not know it (BADKEY); compare keyName and algorithm",
-        ValidationError::ServerBadSig => "the server has another secret for it (BADSIG)",
-        ValidationError::ServerBadTime { .. } => "the two clocks are minutes apart (BADTIME)",
-        ValidationError::ServerUnsigned => "the answer is not signed with it",
+        ValidationError::ServerBadKey => "the server does not know the key (BADKEY); compare keyName and algorithm",
+        ValidationError::ServerBadSig => "the server has a different secret for the key (BADSIG)",
+        ValidationError::ServerBadTime { .. } => {
+            "the clocks of the server and the controller differ by minutes (BADTIME)"
+        }
+        ValidationError::ServerUnsigned => "the response is not signed with the key",
         ValidationError::BadAlg
         | ValidationError::BadOther
         | ValidationError::BadSig
@@ -107,6 +109,6 @@ const fn meaning(error: &ValidationError) -> &'static str {
         | ValidationError::BadKey
         | ValidationError::BadTime
         | ValidationError::FormErr
-        | ValidationError::TooManyUnsigned => "the answer is signed in another way",
+        | ValidationError::TooManyUnsigned => "the signature of the response is invalid",
     }
 }

@@ -1,11 +1,11 @@
-//! The record that follows the primary, at its name server.
+//! Keeps a group's DNS record pointed at the primary.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bloodraven_ports::{AllowedHosts, Clock, DnsKeys, PublicationError, StillStands, client_address};
+use bloodraven_types::enums::TsigAlgorithm;
 use bloodraven_types::group::{DnsSpec, DnsUpdateSpec};
-use bloodraven_types::words::TsigAlgorithm;
 use bloodraven_types::{Group, GroupKey, SiteName};
 use domain::base::Rtype;
 use domain::base::iana::Rcode;
@@ -14,27 +14,28 @@ use domain::utils::base64;
 use secrecy::{ExposeSecret, SecretString};
 
 use crate::error::Problem;
-use crate::messages::{Addresses, Found, Name, TYPES, found, question, replacement, shown};
+use crate::messages::{Addresses, Found, Name, TYPES, format_addresses, found, question, replacement};
 use crate::server::NameServer;
 
-/// Points records by dynamic updates. Clones share what they know.
+/// Updates DNS records with dynamic updates. Clones share state.
 #[derive(Clone)]
 pub struct DnsUpdates<K: DnsKeys, C: Clock> {
     keys: K,
     clock: C,
     allowed: AllowedHosts,
-    /// What was published last, so that a name which the group has given up does not go on naming a former primary.
+    /// The last published record of each group, so that a hostname that the group no longer uses can be removed instead
+    /// of pointing to a former primary.
     published: Arc<Mutex<HashMap<GroupKey, Published>>>,
 }
 
 #[derive(Clone)]
 struct Published {
     dns: DnsSpec,
-    /// What the name server answered in the end: some servers keep the time to live of an address that stays.
+    /// The name server's response after the update. Some servers keep the old TTL if the address is unchanged.
     answered: Addresses,
 }
 
-/// The names of one update, as DNS has them.
+/// The name server, zone and record name of an update.
 struct Target<'a> {
     server: NameServer<'a>,
     zone: Name,
@@ -42,7 +43,7 @@ struct Target<'a> {
 }
 
 impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
-    /// Updates signed with the keys of the groups.
+    /// Creates the adapter, which signs updates with each group's TSIG key.
     pub fn new(keys: K, clock: C) -> Self {
         Self {
             keys,
@@ -52,20 +53,20 @@ impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
         }
     }
 
-    /// The same updates, which go to name servers on these hosts only.
+    /// Restricts updates to name servers on `hosts`.
     #[must_use]
     pub fn allowing(mut self, hosts: AllowedHosts) -> Self {
         self.allowed = hosts;
         self
     }
 
-    /// Points the group's record at the site's `lbIP`, and returns once the name server answers so. Returns whether the record was
-    /// changed; a group without `spec.dns.rfc2136` has none to change.
+    /// Points the group's record at the site's `lbIP` and verifies that the name server returns the new address.
+    /// Returns whether the record changed. Does nothing for a group without `spec.dns.rfc2136`.
     ///
-    /// `still` is asked between the look at the record and its change.
+    /// `still` is called between reading the record and updating it, to confirm that the decision is still valid.
     ///
     /// # Errors
-    /// With what the name server says, or that it says nothing, within some seconds; or why the decision does not stand any more.
+    /// Fails if the name server returns an error or does not respond within a few seconds, or if `still` fails.
     pub async fn point<'a>(
         &self,
         group: &Group,
@@ -84,7 +85,7 @@ impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
         let address = client_address(group, site).map_err(failed)?;
         let wanted = Addresses::from([(address, dns.ttl)]);
         let (before, answered) = self.replace(group, (dns, update), &wanted, still).await?;
-        self.forget_former(group, dns, update).await?;
+        self.remove_former_record(group, dns, update).await?;
         let changed = before != answered;
         let published = Published {
             dns: dns.clone(),
@@ -94,7 +95,7 @@ impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
         Ok(changed)
     }
 
-    /// Makes the record what is wanted, and gives what the name server answered before and after.
+    /// Sets the record to `wanted`. Returns the name server's addresses before and after.
     async fn replace<'a>(
         &self,
         group: &Group,
@@ -102,9 +103,9 @@ impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
         wanted: &Addresses,
         still: &'a StillStands<'a>,
     ) -> Result<(Addresses, Addresses), PublicationError> {
-        let failed = |problem: Problem| problem_of(group, &problem);
+        let failed = |problem: Problem| to_publication_error(group, &problem);
         let target = self.target(&dns.hostname, update).map_err(failed)?;
-        let before = target.look().await.map_err(failed)?;
+        let before = target.lookup().await.map_err(failed)?;
         let is_settled = |known: &Published| known.dns == *dns && known.answered == before;
         if before == *wanted || same_addresses(&before, wanted) && self.lock().get(&group.key).is_some_and(is_settled) {
             return Ok((before.clone(), before));
@@ -115,20 +116,20 @@ impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
             .update(&before, wanted, &key, &self.clock)
             .await
             .map_err(failed)?;
-        let after = target.look().await.map_err(failed)?;
+        let after = target.lookup().await.map_err(failed)?;
         if same_addresses(&after, wanted) {
             return Ok((before, after));
         }
         Err(failed(Problem::NotAnswered {
             server: target.server.name(),
             name: dns.hostname.clone(),
-            wanted: shown(wanted),
-            found: shown(&after),
+            wanted: format_addresses(wanted),
+            found: format_addresses(&after),
         }))
     }
 
-    /// Removes the record of a name that the group had before, unless it was changed by another program or an administrator since.
-    async fn forget_former(
+    /// Removes the record of the group's previous hostname, unless someone else has changed that record since.
+    async fn remove_former_record(
         &self,
         group: &Group,
         dns: &DnsSpec,
@@ -141,9 +142,9 @@ impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
         }) else {
             return Ok(());
         };
-        let failed = |problem: Problem| problem_of(group, &problem);
+        let failed = |problem: Problem| to_publication_error(group, &problem);
         let target = self.target(&former.dns.hostname, update).map_err(failed)?;
-        if target.look().await.map_err(failed)? != former.answered {
+        if target.lookup().await.map_err(failed)? != former.answered {
             return Ok(());
         }
         let key = self.key(group, update).await?;
@@ -153,7 +154,7 @@ impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
             .map_err(failed)
     }
 
-    /// Whom to ask about a name. Nothing is sent to a name server that the spec may not lead to.
+    /// Returns the target for `hostname`. Fails before anything is sent if the name server is not an allowed host.
     fn target<'a>(&self, hostname: &str, update: &'a DnsUpdateSpec) -> Result<Target<'a>, Problem> {
         self.allowed.check(&update.server)?;
         Target::of(hostname, update)
@@ -161,7 +162,7 @@ impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
 
     async fn key(&self, group: &Group, update: &DnsUpdateSpec) -> Result<Key, PublicationError> {
         let secret = self.keys.dns_key(group, update).await?;
-        key(update, &secret).map_err(|problem| problem_of(group, &problem))
+        key(update, &secret).map_err(|problem| to_publication_error(group, &problem))
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<GroupKey, Published>> {
@@ -178,22 +179,22 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// The addresses that the name server answers with, of both types.
-    async fn look(&self) -> Result<Addresses, Problem> {
-        let [four, six] = TYPES.map(|kind| self.look_at(kind));
-        let (mut addresses, others) = tokio::try_join!(four, six)?;
+    /// Queries the name's A and AAAA records.
+    async fn lookup(&self) -> Result<Addresses, Problem> {
+        let [ipv4, ipv6] = TYPES.map(|kind| self.lookup_type(kind));
+        let (mut addresses, others) = tokio::try_join!(ipv4, ipv6)?;
         addresses.extend(others);
         Ok(addresses)
     }
 
-    async fn look_at(&self, kind: Rtype) -> Result<Addresses, Problem> {
-        let answer = self.server.ask(question(&self.name, kind)?).await?;
+    async fn lookup_type(&self, kind: Rtype) -> Result<Addresses, Problem> {
+        let answer = self.server.send(question(&self.name, kind)?).await?;
         let header = answer.header();
         if ![Rcode::NOERROR, Rcode::NXDOMAIN].contains(&header.rcode()) {
-            return Err(self.refused("a question for", header.rcode()));
+            return Err(self.refused("a query for", header.rcode()));
         }
         if !header.aa() {
-            return Err(self.no_authority());
+            return Err(self.not_authoritative());
         }
         match found(&self.name, &answer).map_err(|source| self.server.unreadable(source))? {
             Found::Addresses(addresses) => Ok(addresses),
@@ -204,7 +205,7 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// Replaces the record if it still is what was seen, or if there is none: what was seen may have been a wildcard's.
+    /// Replaces the record if it still matches `seen`, or if it does not exist: `seen` may have come from a wildcard.
     async fn update<C: Clock>(
         &self,
         seen: &Addresses,
@@ -214,10 +215,10 @@ impl<'a> Target<'a> {
     ) -> Result<(), Problem> {
         for over in [seen, &Addresses::new()] {
             let message = replacement(&self.zone, &self.name, over, wanted)?;
-            match self.server.tell(message, key, clock.now()).await? {
+            match self.server.send_signed(message, key, clock.now()).await? {
                 Rcode::NOERROR => return Ok(()),
                 Rcode::NXRRSET | Rcode::YXRRSET => {}
-                Rcode::NOTZONE => return Err(self.no_authority()),
+                Rcode::NOTZONE => return Err(self.not_authoritative()),
                 Rcode::NOTAUTH => {
                     return Err(Problem::KeyRefused {
                         server: self.server.name(),
@@ -233,7 +234,7 @@ impl<'a> Target<'a> {
         })
     }
 
-    fn no_authority(&self) -> Problem {
+    fn not_authoritative(&self) -> Problem {
         Problem::NotAuthoritative {
             server: self.server.name(),
             name: self.name.to_string(),
@@ -253,7 +254,7 @@ fn same_addresses(one: &Addresses, other: &Addresses) -> bool {
     one.keys().eq(other.keys())
 }
 
-fn problem_of(group: &Group, problem: &Problem) -> PublicationError {
+fn to_publication_error(group: &Group, problem: &Problem) -> PublicationError {
     error(group, problem.to_string())
 }
 
@@ -304,15 +305,15 @@ mod tests {
     use super::*;
 
     #[derive(Clone)]
-    struct Nothing;
+    struct Stub;
 
-    impl DnsKeys for Nothing {
+    impl DnsKeys for Stub {
         async fn dns_key(&self, _: &Group, _: &DnsUpdateSpec) -> Result<SecretString, PublicationError> {
             Ok("".into())
         }
     }
 
-    impl Clock for Nothing {
+    impl Clock for Stub {
         fn now(&self) -> Timestamp {
             Timestamp::from_unix_seconds(0)
         }
@@ -324,7 +325,7 @@ mod tests {
         async fn sleep(&self, _: Duration) {}
     }
 
-    /// A name server on a host that is not allowed is refused by name before it is asked.
+    /// A name server that is not an allowed host is rejected before it is contacted, and the error names it.
     #[test]
     fn no_name_server_is_asked_that_is_not_allowed() {
         let update: DnsUpdateSpec = serde_json::from_value(serde_json::json!({
@@ -333,7 +334,7 @@ mod tests {
         .unwrap();
         let allowing = |entry: &str| {
             let hosts = AllowedHosts::parse(&[entry.to_owned()]).unwrap();
-            DnsUpdates::new(Nothing, Nothing).allowing(hosts)
+            DnsUpdates::new(Stub, Stub).allowing(hosts)
         };
         assert!(
             allowing("ns1.example.com")

@@ -1,25 +1,26 @@
-//! Semi-synchronous durability: who acknowledges the primary's commits, and what that proves once it is lost (`spec.durability`).
+//! Semi-synchronous durability (`spec.durability`): which sites acknowledge the primary's commits, and what their state
+//! proves after the primary is lost.
 //!
 //! ```text
-//! listed in status.semiSync.ackers ─► made to acknowledge ─► … ─► seen not to acknowledge, others have all it had ─► excluded
+//! listed in status.semiSync.ackers ─► acknowledging ─► … ─► confirmed disabled, others have its data ─► excluded
 //! ```
 //!
-//! A site that is neither listed nor excluded may acknowledge too: the record may be new, and an unreachable site keeps its settings.
-//! A commit is acknowledged by `waitCount` of the sites that may.
-//! So once the topology manager has stopped all of them but `waitCount − 1`, no
-//! commit of the primary is acknowledged any more, and what as many sites have received contains everything that was ever acknowledged.
+//! A site that is neither listed nor excluded may acknowledge too: the record may be new, and an unreachable site keeps
+//! its settings. Each commit is acknowledged by `waitCount` of the possible ackers. Once the topology manager has
+//! stopped all but `waitCount − 1` of them, no further commit is acknowledged, and that many sites together have
+//! received every acknowledged transaction.
 
 use bloodraven_gtid::GtidSet;
+use bloodraven_types::enums::{Durability, EmergencyPhase, EventReason, RecoveryState};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{ClaimKind, SemiSyncStatus, SiteSpec, SiteStatus};
 use bloodraven_types::inspection::CommitActivity;
-use bloodraven_types::words::{Durability, EmergencyPhase, EventReason, RecoveryState};
 use bloodraven_types::{Group, GroupSpec, Phase, RunRef, ServerUuid, SiteName, SiteState};
 
-use crate::claim::{self, Claim};
 use crate::fitness::{self, code};
+use crate::ownership::claim::{self, Claim};
 
-/// How many acknowledgements a commit is to wait for; nothing when it is to wait for none.
+/// The number of acknowledgements that a commit must wait for, or `None` under asynchronous replication.
 pub const fn wait_count(spec: &GroupSpec) -> Option<u32> {
     match spec.durability {
         Durability::Async => None,
@@ -27,26 +28,27 @@ pub const fn wait_count(spec: &GroupSpec) -> Option<u32> {
     }
 }
 
-/// Whether a site is to acknowledge while another one is primary.
+/// Whether a site should acknowledge commits while another site is primary.
 pub fn is_acker(spec: &GroupSpec, site: &SiteSpec) -> bool {
     wait_count(spec).is_some() && site.role.may_acknowledge()
 }
 
-/// Whether the site may acknowledge, as far as the status tells.
+/// Whether the status lists the site as an acker.
 pub fn is_listed(group: &Group, site: &SiteName) -> bool {
     let status = group.status.semi_sync.as_ref();
     status.is_some_and(|status| status.ackers.contains(site))
 }
 
-/// Whether a replica acknowledges.
+/// Whether a replica should acknowledge commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Duty {
-    /// It does.
+    /// The replica acknowledges.
     Acknowledge,
-    /// It stops as soon as other sites cover for it. A delayed replica would have to give up its delay to pass on what it acknowledged,
-    /// and an unfit one could not pass it on at all. Either is still better than a primary that cannot commit.
+    /// The replica stops acknowledging as soon as other sites can replace it. A delayed replica would have to give up
+    /// its delay to pass on the transactions it acknowledged, and an unfit one could not pass them on at all. Either is
+    /// still better than a primary that cannot commit.
     StandBy,
-    /// It does not.
+    /// The replica never acknowledges.
     Never,
 }
 
@@ -80,10 +82,10 @@ pub fn duty(group: &Group, primary: &SiteName, site: &SiteSpec) -> Duty {
     }
 }
 
-/// Whether a site that responds could follow a new primary and acknowledge its commits.
+/// Whether a site that responds could replicate from a new primary and acknowledge its commits.
 pub fn could_acknowledge(group: &Group, site: &SiteSpec, problems: &[SiteProblem]) -> bool {
     let cannot = |problem: &SiteProblem| {
-        // A site that skips changes still follows, and acknowledges when no other site can.
+        // A site that skips changes still replicates, and acknowledges when no other site can.
         let follows = [code::REPLICATION_FILTER, code::APPLIER_SKIPS_CHANGES].contains(&problem.code.as_str());
         let lacks_plugin = problem.code == code::SEMI_SYNC_PLUGIN_MISSING && problem.prevents(SiteJob::Acknowledger);
         problem.prevents(SiteJob::Replica) && !follows || lacks_plugin
@@ -93,8 +95,9 @@ pub fn could_acknowledge(group: &Group, site: &SiteSpec, problems: &[SiteProblem
         && fitness::status_of(group, &site.name).is_none_or(can_follow)
 }
 
-/// The GTID for an empty transaction whose acknowledgement also releases the commits in progress: the primary's next one. Absent unless enough
-/// replicas have one of those commits already, since otherwise the empty transaction would only wait with them.
+/// The GTID for an empty transaction whose acknowledgement also releases the commits in progress: the primary's next
+/// one. Absent unless enough replicas have one of those commits already, since otherwise the empty transaction would
+/// only wait with them.
 pub fn releasing_gtid(
     spec: &GroupSpec,
     primary: ServerUuid,
@@ -181,19 +184,21 @@ pub fn possible_ackers(group: &Group, primary: &SiteName) -> Vec<SiteName> {
     sites.into_iter().cloned().collect()
 }
 
-/// The sites that may have acknowledged commits of one primary, and how many of them tell about all of those.
+/// The sites that may have acknowledged one primary's commits, and how many of them are needed to cover all those
+/// commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quorum {
     /// Every site that may acknowledge.
     pub ackers: Vec<SiteName>,
     /// How many acknowledgements a commit waits for.
     pub wait_count: u32,
-    /// Of this many ackers, whichever they are, at least one has acknowledged a given commit.
+    /// Any set of this many ackers includes at least one that acknowledged a given commit.
     pub needed: usize,
 }
 
-/// The ackers of `primary`, the present or the former one; nothing when its commits wait for none. A spec that was changed and is
-/// not set up yet counts as much as what is set up: the fewer acknowledgements, the more has to be proven.
+/// The ackers of `primary`, which may be the current or the former one. `None` if its commits wait for no
+/// acknowledgements. While a spec change is not applied yet, the lower wait count is used, because fewer
+/// acknowledgements require more proof.
 pub fn quorum(group: &Group, primary: &SiteName) -> Option<Quorum> {
     let wanted = wait_count(&group.spec)?;
     let in_force = group.status.semi_sync.as_ref().and_then(|status| status.in_force);
@@ -208,7 +213,8 @@ pub fn quorum(group: &Group, primary: &SiteName) -> Option<Quorum> {
     })
 }
 
-/// The ackers to stop, so that this server can acknowledge nothing more; nothing when it was not seen to wait for them.
+/// The ackers to stop so that this server cannot acknowledge any more commits. `None` if the server was not seen to
+/// wait for them.
 pub fn revocable(group: &Group, primary: &SiteName, server: ServerUuid) -> Option<Quorum> {
     let in_force = group.status.semi_sync.as_ref()?.in_force?;
     if in_force.server_uuid == server {
@@ -218,7 +224,8 @@ pub fn revocable(group: &Group, primary: &SiteName, server: ServerUuid) -> Optio
     }
 }
 
-/// The site that a run has promoted or is about to, as far as its record goes; nothing once another run or program has taken the claim.
+/// The site that a run has promoted or is about to promote, according to its record. `None` once another run or
+/// controller has taken the claim.
 pub fn promoted_by<'a>(group: &'a Group, about: &RunRef) -> Option<&'a SiteName> {
     let planned = group.run().filter(|run| run.run_id == about.run_id);
     let planned = planned.filter(|run| match run.phase {
@@ -258,7 +265,7 @@ pub fn promoted_by<'a>(group: &'a Group, about: &RunRef) -> Option<&'a SiteName>
     site.filter(|_| is_ours && group.uid == about.uid)
 }
 
-/// The status with a site listed, or no longer.
+/// Returns the status with the site added to or removed from the ackers.
 pub fn listed(status: Option<&SemiSyncStatus>, site: &SiteName, may_acknowledge: bool) -> SemiSyncStatus {
     let mut next = status.cloned().unwrap_or_default();
     next.ackers.retain(|listed| listed != site);
@@ -270,7 +277,8 @@ pub fn listed(status: Option<&SemiSyncStatus>, site: &SiteName, may_acknowledge:
     next
 }
 
-/// The status with a site that no emergency failover has to wait for. Only a site whose role lets it acknowledge needs an entry for that.
+/// The status with a site that no emergency failover has to wait for. Only a site whose role lets it acknowledge needs
+/// an entry for that.
 pub fn excluded(group: &Group, status: &SemiSyncStatus, site: &SiteName) -> SemiSyncStatus {
     let mut next = listed(Some(status), site, false);
     if group.site(site).is_some_and(|site| site.role.may_acknowledge()) {
@@ -280,8 +288,8 @@ pub fn excluded(group: &Group, status: &SemiSyncStatus, site: &SiteName) -> Semi
     next
 }
 
-/// What is told of a site as an Event, when it differs from what the object says of it.
-pub fn told(before: Option<&SiteStatus>, now: &SiteStatus) -> Option<(EventReason, String)> {
+/// The Event to emit if a site's semi-sync problem differs from the recorded one.
+pub fn semi_sync_event(before: Option<&SiteStatus>, now: &SiteStatus) -> Option<(EventReason, String)> {
     let known = before.and_then(|before| before.semi_sync_problem.as_deref());
     match (known, now.semi_sync_problem.as_deref()) {
         (known, Some(problem)) if known != Some(problem) => Some((
@@ -289,7 +297,7 @@ pub fn told(before: Option<&SiteStatus>, now: &SiteStatus) -> Option<(EventReaso
             format!("site \"{}\": {problem}", now.name),
         )),
         (Some(_), None) => {
-            let message = format!("site \"{}\" does its part of semi-synchronous replication", now.name);
+            let message = format!("semi-synchronous replication is active on site \"{}\"", now.name);
             Some((EventReason::SemiSyncInForce, message))
         }
         (_, Some(_)) | (None, None) => None,

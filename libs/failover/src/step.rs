@@ -1,18 +1,18 @@
-//! What goes into the decisions about a run and what comes out of them: the input, and the one write with what is to be told of it.
+//! The inputs and outputs of the run state machine. Each input yields at most one write, plus its effects.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_types::cache::CachePromotionResult;
+use bloodraven_types::enums::{DeferReason, EmergencyOutcome};
 use bloodraven_types::fact::{
     CacheFailed, CacheOffset, CacheSynced, CacheTakenOver, CaughtUp, Drained, Fact, Fenced, Granted, Promoted,
     PromotionFailed, Published, Refused, StepFailed, TargetRestored, UnfenceFailed, Unfenced, Waiting,
 };
 use bloodraven_types::group::GroupStatus;
-use bloodraven_types::words::{DeferReason, EmergencyOutcome};
 use bloodraven_types::{EventReason, Group, Outcome, Phase, PlannedFailover, Reason, RunId, SiteName};
 
-/// One conditioned write of the object. A step makes at most one.
+/// One conditional write to the object. A step makes at most one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Write {
     /// The whole status.
@@ -21,108 +21,108 @@ pub enum Write {
     Annotations(BTreeMap<String, Option<String>>),
 }
 
-/// What to say once the write has committed.
+/// An Event, metric sample or log line to emit once the write has committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// A Kubernetes Event.
     Event {
-        /// Its reason.
+        /// The Event's reason.
         reason: EventReason,
-        /// Its message.
+        /// The Event's message.
         message: String,
     },
-    /// A run ended, or a request was refused without a block.
+    /// A run ended, or a request was refused without a status block.
     Ended {
         /// The requested site.
         target: SiteName,
-        /// How.
+        /// The outcome.
         outcome: Outcome,
-        /// How long the run took; absent for a request without a block.
+        /// The run's duration, or `None` for a request without a status block.
         duration: Option<Duration>,
     },
-    /// The lag wait was over (one sample a run).
+    /// The lag wait ended. There is one sample per run.
     LagWaited {
         /// The target.
         target: SiteName,
-        /// How long.
+        /// The duration of the wait.
         duration: Duration,
     },
     /// A request was deferred.
     Deferred {
-        /// Why.
+        /// The reason for the deferral.
         reason: DeferReason,
     },
-    /// The cache's part of the run is over (PF-DFY-10).
+    /// The run's cache promotion ended (PF-DFY-10).
     CachePromoted {
-        /// The site whose cache was to lead.
+        /// The site whose cache was to become the master.
         target: SiteName,
-        /// How.
+        /// The result of the cache promotion.
         result: CachePromotionResult,
     },
-    /// An emergency ended.
+    /// An emergency failover ended.
     EmergencyEnded {
-        /// The site that was chosen, when one was.
+        /// The chosen site, if any.
         target: Option<SiteName>,
-        /// How.
+        /// The outcome.
         outcome: EmergencyOutcome,
         /// How long the run took.
         duration: Duration,
     },
-    /// A log line that the contract names.
+    /// A log line whose text is part of the public contract.
     Log(LogLine),
     /// The claim was released.
     Released {
-        /// Why, for the log.
+        /// The value of the `why` log field.
         why: &'static str,
     },
 }
 
-/// What one input makes of the object.
+/// The change that one input causes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The conditioned write.
+    /// The conditional write.
     pub write: Write,
-    /// What to say after its commit.
+    /// The effects to emit after the write commits.
     pub effects: Vec<Effect>,
-    /// What to feed in after its commit, to the object as committed.
+    /// The next input, applied to the committed object.
     pub then: Option<Input>,
 }
 
-/// What `step` says to an input.
+/// The result of applying an input with `step`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::large_enum_variant,
     reason = "a verdict is consumed at once and never stored"
 )]
 pub enum Verdict {
-    /// Write, then tell the effects.
+    /// Write, then emit the effects.
     Write(Step),
-    /// Nothing is to be written; the effects may be said.
+    /// Write nothing, and only emit the effects.
     Nothing(Vec<Effect>),
 }
 
-/// An input that the record's phase has no place for. A late or repeated message: dropped, never acted on.
+/// An input that is not valid in the run's phase, such as a late or duplicate message. It is dropped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a run in phase {phase:?} has no place for {input}")]
+#[error("input {input} is not valid for a run in phase {phase:?}")]
 pub struct Illegal {
-    /// The phase; none without a run.
+    /// The run's phase, or `None` if there is no run.
     pub phase: Option<Phase>,
     /// The input's name.
     pub input: &'static str,
 }
 
 impl Verdict {
-    /// Nothing to write and nothing to say.
+    /// Returns a verdict with no write and no effects.
     pub const fn nothing() -> Self {
         Self::Nothing(Vec::new())
     }
 }
 
 impl Step {
-    /// A new status with the run moved on by one revision.
+    /// Builds a status write that stores `run` with its revision incremented.
     pub(crate) fn status(group: &Group, run: PlannedFailover) -> Self {
         let mut status = group.status.clone();
-        // A block that is no record of ours ends before a run takes its place, or has ended long ago (PF-DUR-10).
+        // A legacy block has always ended by the time a run replaces it (PF-DUR-10).
         status.legacy_run = None;
         status.planned_failover = Some(PlannedFailover {
             revision: run.revision.next(),
@@ -161,31 +161,31 @@ pub(crate) fn illegal(run: &PlannedFailover, input: &Input) -> Illegal {
     }
 }
 
-/// One named log line, with its fields: the decision makes it, the status writer writes it (PF-OBS-05).
+/// A contract log line with its fields. The state machine creates it and the status writer logs it (PF-OBS-05).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogLine {
     /// Status writes stalled, and the run has ended without them.
     StatusStalled {
-        /// What the group was left in.
+        /// The run's outcome.
         outcome: Outcome,
-        /// Why.
+        /// The reason for the outcome.
         reason: Option<Reason>,
     },
     /// A confirmed promotion cannot be ended by a marker before its failover record is durable with its fenced set.
     FailoverRecordNotDurable,
-    /// Another run's hold marker is evidence that is not replaced, so this run keeps its claim and is tried again.
+    /// Another run's hold marker must not be overwritten, so this run keeps the claim and retries.
     HoldMarkerStands {
         /// The hold's run.
         held: RunId,
     },
-    /// The run's promotion was recorded before, and its claim released: only the bookkeeping is left.
+    /// The run's promotion was already recorded and its claim released, so only bookkeeping remains.
     PublishingWithoutClaim,
-    /// The promotion is recorded, and its confirmation could not be written.
+    /// The promotion is recorded, but its confirmation could not be written.
     ConfirmationNotRecorded {
-        /// What the API server said.
+        /// The error from the API server.
         error: String,
     },
-    /// The run left its source fenced, and the topology manager is to make it writable again.
+    /// The run left its source fenced for the topology manager to make writable again.
     NamedForReassert {
         /// The source.
         site: SiteName,
@@ -195,12 +195,12 @@ pub enum LogLine {
         /// The target.
         target: SiteName,
     },
-    /// Nothing on the object carries the hold any more, and no administrator acknowledged it.
+    /// The object no longer records the hold, although no administrator acknowledged it.
     OrphanHoldReleased,
 }
 
 impl LogLine {
-    /// The line's text, as dashboards and alerts look for it.
+    /// Returns the message text, which dashboards and alerts match.
     pub const fn text(&self) -> &'static str {
         match self {
             Self::StatusStalled { .. } => "planned failover: status stalled; ended the run with a terminal marker",
@@ -225,7 +225,7 @@ impl LogLine {
     }
 }
 
-/// What comes in.
+/// An input to the planned failover state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     /// An annotation with this value was seen; `run_id` is fresh and used only if a run begins.
@@ -235,34 +235,34 @@ pub enum Input {
         /// The annotation's value as it was seen.
         value: String,
     },
-    /// The annotation whose value was judged is to go.
+    /// Remove the request annotation that was evaluated.
     RemoveRequest {
-        /// That value; another one is left for the next pass.
+        /// The evaluated value. A different value is left for the next pass.
         value: String,
     },
     /// The annotation of a deferred request is gone.
     Cancelled,
-    /// Something about the claim.
+    /// A result of the admission probes.
     Admission(AdmissionFact),
-    /// Something about the fence.
+    /// A result of fencing the source.
     Fence(FenceFact),
-    /// Something about the drain.
+    /// A result of draining the source.
     Drain(DrainFact),
-    /// Something about the target's catching up.
+    /// A report on the target's catch-up.
     CatchUp(CatchUpFact),
-    /// Something about the cache.
+    /// A result of the cache sync or takeover.
     Cache(CacheFact),
-    /// Something about the promotion.
+    /// A result of promoting the target.
     Promotion(PromotionFact),
-    /// Something about the rollback.
+    /// A result of the rollback.
     Rollback(RollbackFact),
-    /// Publication was tried.
+    /// The result of a publication attempt.
     Published(Published),
     /// Time has passed, or the object has changed.
     Tick,
 }
 
-/// What the claim's probes found.
+/// A result of the admission probes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "each variant is the fact of the same name")]
 pub enum AdmissionFact {
@@ -271,7 +271,7 @@ pub enum AdmissionFact {
     Refused(Refused),
 }
 
-/// What became of the fence.
+/// A result of fencing the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "each variant is the fact of the same name")]
 pub enum FenceFact {
@@ -279,7 +279,7 @@ pub enum FenceFact {
     Failed(StepFailed),
 }
 
-/// What became of the drain.
+/// A result of draining the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "each variant is the fact of the same name")]
 pub enum DrainFact {
@@ -287,7 +287,7 @@ pub enum DrainFact {
     Failed(StepFailed),
 }
 
-/// What became of the wait.
+/// A report on the target's catch-up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "each variant is the fact of the same name")]
 pub enum CatchUpFact {
@@ -296,7 +296,7 @@ pub enum CatchUpFact {
     Failed(StepFailed),
 }
 
-/// What became of the cache.
+/// A result of the cache sync or takeover.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "each variant is the fact of the same name")]
 pub enum CacheFact {
@@ -306,7 +306,7 @@ pub enum CacheFact {
     Failed(CacheFailed),
 }
 
-/// What became of the promotion.
+/// A result of promoting the target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "each variant is the fact of the same name")]
 pub enum PromotionFact {
@@ -314,7 +314,7 @@ pub enum PromotionFact {
     Failed(PromotionFailed),
 }
 
-/// What became of the rollback.
+/// A result of the rollback.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "each variant is the fact of the same name")]
 pub enum RollbackFact {
@@ -324,7 +324,7 @@ pub enum RollbackFact {
 }
 
 impl Input {
-    /// The input that a fact is; `run_id` is the id that came with it. Nothing for a fact about an emergency.
+    /// Converts a fact and its `run_id` to an input. Returns `None` for facts about an emergency failover.
     pub fn from_fact(run_id: RunId, fact: Fact) -> Option<Self> {
         Some(match fact {
             Fact::Requested(fact) => Self::Requested {

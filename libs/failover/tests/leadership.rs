@@ -1,4 +1,4 @@
-//! What one process makes of its program's Lease, answer by answer. The controllers' tests let several of them lead at odds.
+//! Leader election as seen by one process, one API response at a time. The controllers' tests cover competing pods.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::leadership::{Candidate, LeaderState, LeaseAnswer, Request};
+use bloodraven_failover::ownership::leadership::{Candidate, LeaderState, LeaseAnswer, Request};
 use bloodraven_types::{LeaderContent, LeaderLease, LeaseDuration, ObjectUid, ReplicaIdentity, ResourceVersion};
 
 struct Store {
@@ -44,8 +44,8 @@ fn identity(name: usize, process: u64) -> ReplicaIdentity {
     ReplicaIdentity::read(&format!("r{name}/{process}"), Some("boot"))
 }
 
-/// A leader that could not write for longer than its Lease stops, and leads again with the next accepted write when no other replica has taken the
-/// Lease. report: B44
+/// A leader that cannot renew its Lease in time stops leading, and resumes with the next accepted write if no other pod
+/// took the Lease. report: B44
 #[test]
 fn an_untaken_lease_is_resumed() {
     let duration = LeaseDuration::seconds(5);
@@ -80,7 +80,8 @@ fn an_untaken_lease_is_resumed() {
     assert_eq!(one.standing(at(4_600)), LeaderState::Leading { until: at(9_100) });
 }
 
-/// A restarted replica goes on at once in the place of its dead predecessor; another replica waits until the Lease has run out.
+/// A restarted pod takes over its dead predecessor's Lease immediately, while another pod waits for the Lease to
+/// expire.
 #[test]
 fn a_restarted_replica_does_not_wait_for_itself() {
     let duration = LeaseDuration::seconds(5);

@@ -1,4 +1,4 @@
-//! Errors of the crate: each says where, what was read and what was allowed.
+//! The crate's errors. Each gives the position, the input and the rule that it breaks.
 
 use uuid::Uuid;
 
@@ -9,7 +9,7 @@ use crate::tag::TagError;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum IntervalError {
     /// Sequence numbers start at 1.
-    #[error("the interval {start}-{end} holds the sequence number 0; the first one is 1")]
+    #[error("the interval {start}-{end} contains the sequence number 0; the first one is 1")]
     Zero {
         /// First sequence number read.
         start: u64,
@@ -35,7 +35,7 @@ pub enum IntervalError {
 /// Why a text is not a GTID set. Positions are byte offsets from 0; excerpts are cut to a readable length.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ParseGtidError {
-    /// A member does not open with a UUID.
+    /// A member does not start with a UUID.
     #[error("byte {position}: {text:?} is not a server UUID")]
     Uuid {
         /// Where the token starts.
@@ -43,7 +43,7 @@ pub enum ParseGtidError {
         /// The token.
         text: String,
     },
-    /// A token that should be a tag is none.
+    /// A token in a tag's position is not a valid tag.
     #[error("byte {position}: {text:?} is neither a tag nor an interval: {source}")]
     Tag {
         /// Where the token starts.
@@ -54,7 +54,7 @@ pub enum ParseGtidError {
         #[source]
         source: TagError,
     },
-    /// A token that should be a sequence number has other characters than digits, or none.
+    /// A sequence number is empty or contains non-digits.
     #[error("byte {position}: {text:?} is not an interval of sequence numbers")]
     Number {
         /// Where the token starts.
@@ -62,7 +62,7 @@ pub enum ParseGtidError {
         /// The token.
         text: String,
     },
-    /// A sequence number does not even fit 64 bits.
+    /// A sequence number does not fit in 64 bits.
     #[error("byte {position}: the sequence number {text} is beyond the maximum {MAXIMUM_SEQUENCE_NUMBER}")]
     Overflow {
         /// Where the token starts.
@@ -70,7 +70,7 @@ pub enum ParseGtidError {
         /// The digits.
         text: String,
     },
-    /// Two numbers that make no interval.
+    /// Two numbers do not form a valid interval.
     #[error("byte {position}: {source}")]
     Interval {
         /// Where the token starts.
@@ -79,13 +79,13 @@ pub enum ParseGtidError {
         #[source]
         source: IntervalError,
     },
-    /// Nothing stands before a comma, so a member may have been lost.
+    /// A comma has no member before it, so a member may have been lost.
     #[error("byte {position}: a comma with no member before it")]
     EmptyMember {
         /// Where the comma is.
         position: usize,
     },
-    /// A UUID or a tag is followed by no interval.
+    /// A UUID or tag is not followed by an interval.
     #[error("byte {position}: {uuid} ends without the interval of sequence numbers it needs")]
     MissingInterval {
         /// Where the interval was expected.

@@ -5,8 +5,8 @@ use crate::error::IntervalError;
 /// The highest sequence number a server assigns: 2^63 - 2.
 pub const MAXIMUM_SEQUENCE_NUMBER: u64 = 9_223_372_036_854_775_806;
 
-/// Consecutive sequence numbers, both ends included. Each value satisfies `1 <= start <= end <= MAXIMUM_SEQUENCE_NUMBER`,
-/// so `end + 1` and `start - 1` never wrap.
+/// An inclusive range of sequence numbers. Each value satisfies `1 <= start <= end <= MAXIMUM_SEQUENCE_NUMBER`, so
+/// `end + 1` and `start - 1` never wrap.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) struct Interval {
     start: u64,
@@ -57,7 +57,7 @@ impl IntervalList {
         if !intervals.is_sorted() {
             intervals.sort_unstable();
         }
-        // `dedup_by` hands over the later element first and keeps the earlier one, which grows here.
+        // `dedup_by` passes the later element first and keeps the earlier one, which is extended here.
         intervals.dedup_by(|next, kept| {
             let joined = kept.joins(*next);
             if joined {
@@ -187,7 +187,7 @@ mod tests {
         assert_eq!(merged.count(), 12);
     }
 
-    /// Inserting one by one, in any place, gives the list that merging all at once gives.
+    /// Inserting intervals one by one, in any order, gives the same list as merging them all at once.
     #[test]
     fn insert_equals_merge() {
         let pairs = [(10, 12), (1, 1), (3, 4), (14, 20), (13, 13), (2, 2), (30, 40), (5, 35)];
@@ -216,7 +216,7 @@ mod tests {
         assert_eq!(grown, all);
     }
 
-    /// Numbers that make no interval are refused with both numbers.
+    /// An invalid interval is rejected with an error that contains both numbers.
     /// report: B08
     #[test]
     fn impossible_intervals_are_refused() {

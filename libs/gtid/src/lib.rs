@@ -6,9 +6,9 @@
 //!              contains · union · subtract · intersect · count
 //! ```
 //!
-//! A set maps each transaction source, that is a server UUID and an optional [`Tag`], to the sequence
-//! numbers it has committed. Sets are compared as sets and never as text: a server breaks its text into
-//! lines, repeats nothing and sorts, while a record, an annotation or an administrator may write it in any form.
+//! A set maps each transaction source (a server UUID and an optional [`Tag`]) to its committed sequence numbers. Sets
+//! are compared as sets, never as text: a server prints them sorted, deduplicated and split into lines, while a record,
+//! an annotation or an administrator may write them in any form.
 //!
 //! # Grammar
 //!
@@ -18,24 +18,24 @@
 //! interval := number | number "-" number            1 ..= 9223372036854775806, start ≤ end
 //! ```
 //!
-//! Blanks (space, tab, line breaks) may stand around every token. The same UUID may come twice, intervals may
-//! overlap, touch and be out of order: all are merged.
+//! White space (space, tab, line breaks) may surround every token. A UUID may appear twice, and intervals may overlap,
+//! touch or be out of order. All are merged.
 //!
-//! # Where this differs from the server, on purpose
+//! # Intentional differences from the server
 //!
 //! | text | server | here |
 //! |---|---|---|
 //! | `uuid:5-3` | accepted, means nothing | refused: a damaged set must not read as a smaller one |
 //! | `uuid`, `uuid:tag` without an interval | accepted, means nothing | refused, for the same reason |
 //! | `uuid:1,,uuid:2` and a comma at the start | accepted | refused: a member may have been lost; one comma at the end is fine |
-//! | a tag with a letter beyond ASCII | accepted behind its first one, kept as bytes that are no text | refused |
+//! | a tag with a letter beyond ASCII | accepted after the first character, stored as invalid text | refused |
 //! | line break after each comma | printed | not printed |
 //!
-//! UUIDs are read as the server reads them, with dashes, without, or in braces, in upper or lower case, and printed
-//! with dashes in lower case. [`parse_uuid`] does the same for `@@server_uuid`. All of this was compared with MySQL 9.7.4
-//! and `tests/server.rs` compares it again.
+//! Like the server, the parser accepts UUIDs with or without dashes or in braces, in upper or lower case. They are
+//! printed in lower case with dashes. [`parse_uuid`] does the same for `@@server_uuid`. This behaviour was compared
+//! with MySQL 9.7.4, and `tests/server.rs` repeats the comparison.
 //!
-//! This crate knows no clock, socket, random source or async.
+//! This crate uses no clock, socket, randomness or async.
 
 mod error;
 mod interval;

@@ -1,4 +1,4 @@
-//! The text of a GTID set, read in one pass.
+//! A single-pass parser for GTID sets.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use crate::interval::{Interval, IntervalList};
 use crate::set::{GtidSet, Tsid};
 use crate::tag::Tag;
 
-/// What the server skips between tokens: the white space of ASCII, vertical tab included.
+/// The characters that the server skips between tokens: ASCII white space, including vertical tab.
 const BLANKS: [char; 6] = [' ', '\t', '\n', '\r', '\x0b', '\x0c'];
 
 /// The longest excerpt in an error, in characters. A set can be megabytes, a status message cannot.
@@ -21,7 +21,7 @@ const EXCERPT_LENGTH: usize = 64;
 ///
 /// # Errors
 ///
-/// The text is none of these; the position is 0.
+/// When the text has none of these forms. The error's position is 0.
 pub fn parse_uuid(text: &str) -> Result<Uuid, ParseGtidError> {
     Token { position: 0, text }.trimmed().uuid()
 }
@@ -86,7 +86,7 @@ struct Token<'text> {
 }
 
 impl<'text> Token<'text> {
-    /// The pieces between separators, blanks around them taken off.
+    /// Splits at `separator` and trims white space from each piece.
     fn split(self, separator: char) -> impl Iterator<Item = Self> {
         let mut position = self.position;
         self.text.split(separator).map(move |text| {
@@ -158,7 +158,7 @@ impl<'text> Token<'text> {
         Interval::new(start, end).map_err(|source| ParseGtidError::Interval { position, source })
     }
 
-    /// One end of the interval that this token is.
+    /// Parses one end of this token's interval.
     fn number(self, end: Option<Self>) -> Result<u64, ParseGtidError> {
         let digits = end.ok_or_else(|| self.not_a_number())?;
         if digits.text.is_empty() || !digits.text.bytes().all(|byte| byte.is_ascii_digit()) {

@@ -1,4 +1,4 @@
-//! The set itself: transaction sources mapped to the sequence numbers they committed, and the algebra over it.
+//! [`GtidSet`]: a map from transaction sources to committed sequence numbers, and its set operations.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ pub(crate) struct Tsid {
 }
 
 impl GtidSet {
-    /// The set without any GTID: what a server that never wrote its binary log reports.
+    /// The empty set, which a server reports if it has never written to its binary log.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -67,7 +67,7 @@ impl GtidSet {
             .all(|(tsid, wanted)| self.sources.get(tsid).is_some_and(|held| held.contains(wanted)))
     }
 
-    /// Whether the one GTID is in this set.
+    /// Whether the set contains the given GTID.
     #[must_use]
     pub fn contains_gtid(&self, uuid: Uuid, tag: Option<&Tag>, sequence_number: u64) -> bool {
         let tsid = Tsid {
@@ -115,7 +115,7 @@ impl GtidSet {
         self.sources.values().map(IntervalList::count).sum()
     }
 
-    /// How many intervals the canonical text has: the measure of its length and of the work on it.
+    /// The number of intervals in the canonical text, which determines its length and the cost of set operations.
     #[must_use]
     pub fn interval_count(&self) -> usize {
         self.sources.values().map(|list| list.as_slice().len()).sum()
@@ -153,7 +153,7 @@ impl GtidSet {
         })
     }
 
-    /// Each GTID as a set of its own, which prints as `gtid_next` takes it.
+    /// Each GTID as a single-element set, which prints in the format that `gtid_next` accepts.
     pub fn singletons(&self) -> impl Iterator<Item = Self> + '_ {
         self.gtids().filter_map(|(uuid, tag, number)| {
             let mut single = Self::new();
@@ -167,7 +167,7 @@ impl GtidSet {
         self.filtered(|source| source == uuid)
     }
 
-    /// The GTIDs that other servers than `uuid` originated, whatever their tags.
+    /// The GTIDs that originated on servers other than `uuid`, whatever their tags.
     #[must_use]
     pub fn without(&self, uuid: Uuid) -> Self {
         self.filtered(|source| source != uuid)
@@ -177,7 +177,7 @@ impl GtidSet {
     ///
     /// # Errors
     ///
-    /// The numbers are no interval between 1 and [`crate::MAXIMUM_SEQUENCE_NUMBER`]; the set is unchanged.
+    /// When the numbers are not an interval between 1 and [`crate::MAXIMUM_SEQUENCE_NUMBER`]. The set is unchanged.
     pub fn insert_interval(
         &mut self,
         uuid: Uuid,
@@ -194,7 +194,7 @@ impl GtidSet {
         Ok(())
     }
 
-    /// The set of these lists; empty ones are left out. A source may come once.
+    /// Builds a set from these lists, skipping empty ones. Each source must appear at most once.
     pub(crate) fn from_lists(lists: impl Iterator<Item = (Tsid, IntervalList)>) -> Self {
         Self {
             sources: lists.filter(|(_, list)| !list.is_empty()).collect(),

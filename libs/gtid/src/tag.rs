@@ -87,7 +87,7 @@ mod tests {
         assert_eq!(upper.as_str(), "mysqlsh_1");
     }
 
-    /// The server's rule for tags holds at each of its edges.
+    /// The server's rule for tags is enforced at each boundary.
     #[test]
     fn a_tag_follows_the_rule_of_the_server() {
         for text in ["a", "_", "_9", "A0_", &"x".repeat(32)] {

@@ -9,7 +9,7 @@ use serde::ser::{Serialize, Serializer};
 
 use crate::set::GtidSet;
 
-/// Prints what the server prints, on one line: UUIDs ascending and separated by a comma, for each its untagged
+/// Prints the server's format on one line: UUIDs in ascending order and separated by commas, each with its untagged
 /// intervals and then those of each tag, as in `uuid:1-5:7:tag:1-3`.
 impl fmt::Display for GtidSet {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

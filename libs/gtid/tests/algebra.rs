@@ -30,7 +30,7 @@ fn canonical(model: &Model) -> String {
             text.push_str(&format!(":{tag}"));
         }
         if follows {
-            // The run grows, so its end is written anew.
+            // The interval grows, so rewrite its end.
             text.truncate(text.rfind(':').unwrap_or_default());
             text.push_str(&format!(":{run_start}-{number}"));
         } else {
@@ -57,8 +57,8 @@ proptest! {
         ..ProptestConfig::default()
     })]
 
-    /// Any spelling of a set is read as the GTIDs it names, counted right and printed canonically, and the print is
-    /// read as the same set, by serde too.
+    /// Any spelling of a set parses to the GTIDs that it names, has the right count, and round-trips through its
+    /// canonical text and through serde.
     /// report: B01, B02, B05
     #[test]
     fn text_and_set_agree(spelled in spelled()) {
@@ -86,7 +86,7 @@ proptest! {
         }
     }
 
-    /// Union, subtraction, intersection and containment do to sets what they do to lists of GTIDs.
+    /// Union, subtraction, intersection and containment agree with the model.
     /// report: B05
     #[test]
     fn operations_agree_with_the_model(left in spelled(), right in spelled()) {
@@ -99,14 +99,14 @@ proptest! {
         ] {
             prop_assert_eq!(model_of(&set), model.clone());
             prop_assert_eq!(set.count(), model.len() as u128);
-            // A result has the one canonical inside, so that equality and hashing may be derived.
+            // Results have a canonical representation, so equality and hashing can be derived.
             prop_assert_eq!(&canonical(&model).parse::<GtidSet>().unwrap(), &set);
         }
         prop_assert_eq!(a.contains(&b), a_model.is_superset(&b_model));
         prop_assert_eq!(a == b, a_model == b_model);
     }
 
-    /// The laws that the promotion gate leans on.
+    /// The set laws on which the promotion gate relies hold.
     #[test]
     fn laws_hold(left in spelled(), right in spelled()) {
         let (a, b) = (left.parsed(), right.parsed());

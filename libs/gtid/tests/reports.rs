@@ -1,4 +1,4 @@
-//! Texts that broke other tools, each with the one result it has here.
+//! GTID texts that broke other tools, each with its defined result.
 
 use bloodraven_gtid::{GtidSet, IntervalError, MAXIMUM_SEQUENCE_NUMBER, ParseGtidError, TagError, parse_uuid};
 use uuid::{Uuid, uuid};
@@ -18,7 +18,7 @@ mod texts {
         text.parse::<GtidSet>().unwrap_err()
     }
 
-    /// A UUID that comes twice keeps all of its intervals, so a target without the first ones is not complete.
+    /// A repeated UUID keeps all its intervals, so a target that lacks the first ones does not count as caught up.
     /// report: B01
     #[test]
     fn a_repeated_uuid_is_merged() {
@@ -31,7 +31,7 @@ mod texts {
         assert_eq!(fenced.subtract(&target).count(), 101);
     }
 
-    /// Line breaks, tabs, blanks and a last comma mean nothing.
+    /// Line breaks, tabs, spaces and a trailing comma are ignored.
     /// report: B02
     #[test]
     fn blanks_mean_nothing() {
@@ -48,7 +48,7 @@ mod texts {
         assert_eq!(plain.to_string(), format!("{A}:1-5,{B}:1-9"));
     }
 
-    /// A tag holds for the intervals after it; tagged and untagged GTIDs of one UUID are different ones.
+    /// A tag applies to the intervals after it, and tagged and untagged GTIDs of one UUID are distinct.
     /// report: B04
     #[test]
     fn tags_are_understood() {
@@ -73,7 +73,7 @@ mod texts {
         assert_eq!(set(&format!("{A}:t:1,{A}:t:2")), set(&format!("{A}:t:1:t:2")));
     }
 
-    /// Single numbers, many intervals and many sources are all sets.
+    /// Single numbers, multiple intervals and multiple sources all parse.
     /// report: B05
     #[test]
     fn single_numbers_and_many_intervals() {
@@ -83,7 +83,7 @@ mod texts {
         assert_eq!(gappy.to_string(), format!("{A}:1-100:200-300,{B}:7-9"));
     }
 
-    /// An empty set is a set: it is in every set, and holds none but itself.
+    /// The empty set is valid, is a subset of every set, and contains only itself.
     /// report: B06
     #[test]
     fn the_empty_set_is_a_set() {
@@ -98,7 +98,7 @@ mod texts {
         assert_eq!(serde_json::to_string(&empty).unwrap(), "\"\"");
     }
 
-    /// One server is one identity, however its UUID is spelled, in sets and on its own.
+    /// All spellings of a UUID identify the same server, in a set and on their own.
     /// report: B08
     #[test]
     fn uuid_forms_are_one_identity() {
@@ -152,7 +152,7 @@ mod texts {
         assert_eq!(set(&format!("{A}:0001-007")), set(&format!("{A}:1-7")));
     }
 
-    /// Damaged texts are refused, and the error says where and what.
+    /// Malformed texts are rejected with the position and the cause.
     #[test]
     fn damaged_texts_are_refused() {
         for interval in ["1-", "-1", "-", "1-2-3", "9a", "1 2", "+5", "1;2", "１"] {
@@ -208,7 +208,7 @@ mod texts {
         );
     }
 
-    /// A megabyte of rubbish makes an error of a readable length.
+    /// A megabyte of garbage produces a short error.
     #[test]
     fn errors_stay_short() {
         let rubbish = "x".repeat(1 << 20);
@@ -222,7 +222,7 @@ mod texts {
         }
     }
 
-    /// In JSON a set is a string, anything else is refused, and the schema says so.
+    /// In JSON and in its schema a set is a string, and any other value is rejected.
     #[test]
     fn json_is_a_string() {
         let text = serde_json::json!(format!("{A}:1-2,\n{B}:3"));

@@ -24,8 +24,8 @@ mod comparison {
     /// `ER_MALFORMED_GTID_SET_SPECIFICATION`
     const MALFORMED_SET: u16 = 1772;
 
-    /// For random pairs, every third one a set and a superset of it, the server sees the same containment and the same
-    /// differences, and prints each set as this crate does except for its line breaks.
+    /// For random pairs, a third of them a set and its superset, the server computes the same containment and
+    /// differences as this crate and prints the same text, apart from line breaks.
     /// report: B05, B04
     #[tokio::test]
     async fn random_pairs_agree_with_the_server() {
@@ -56,8 +56,8 @@ mod comparison {
         connection.disconnect().await.unwrap();
     }
 
-    /// A text with one character lost, doubled or replaced is never read differently: what the server refuses is
-    /// refused, and what it accepts is read the same or refused for one of the reasons the crate documents.
+    /// A text with one character dropped, doubled or replaced is rejected whenever the server rejects it, and is
+    /// otherwise parsed identically or rejected for a documented reason.
     /// report: B04, B08
     #[tokio::test]
     async fn damaged_texts_are_never_read_differently() {
@@ -91,7 +91,7 @@ mod comparison {
     /// Pair index, left subset of right, right subset of left, left - right, right - left, left, right.
     type Answer = (usize, bool, bool, String, String, String, String);
 
-    /// One statement that has the server compare all pairs.
+    /// One statement that makes the server compare all pairs.
     fn comparison_of(pairs: &[(Spelled, Spelled)]) -> String {
         let rows: Vec<_> = pairs
             .iter()
@@ -105,7 +105,7 @@ mod comparison {
         )
     }
 
-    /// Two sets; in every third pair the second holds the first.
+    /// Two sets; in every third pair the second contains the first.
     fn pair() -> impl Strategy<Value = (Spelled, Spelled)> {
         (spelled(), spelled(), 0..3_u8).prop_map(|(a, b, kind)| {
             if kind > 0 || a.model.is_empty() {
@@ -117,7 +117,7 @@ mod comparison {
         })
     }
 
-    /// The text of a set after one accident.
+    /// The text of a set with one character corrupted.
     fn damaged() -> impl Strategy<Value = String> {
         let character = proptest::sample::select("0159afgz_AF:-,{}+;. \n\u{b}é".chars().collect::<Vec<_>>());
         (spelled(), any::<Index>(), 0..3_u8, character).prop_map(|(spelled, at, kind, new)| {
@@ -147,13 +147,13 @@ mod comparison {
     fn is_documented(error: &ParseGtidError) -> bool {
         match error {
             ParseGtidError::EmptyMember { .. } | ParseGtidError::MissingInterval { .. } => true,
-            // The server takes an interval that ends at 0, such as `1-0`, for one that runs backwards.
+            // The server treats an interval that ends at 0, such as `1-0`, as reversed.
             ParseGtidError::Interval { source, .. } => match source {
                 IntervalError::Reversed { .. } => true,
                 IntervalError::Zero { start, .. } => *start > 0,
                 IntervalError::BeyondMaximum { .. } => false,
             },
-            // The server lets other characters than ASCII into a tag, where they become bytes that are no text.
+            // The server accepts non-ASCII characters in a tag, where they become invalid text.
             ParseGtidError::Tag { source, .. } => match source {
                 TagError::Character { character, .. } => !character.is_ascii(),
                 TagError::Empty | TagError::TooLong { .. } => false,
@@ -170,7 +170,7 @@ mod comparison {
         text.replace('\n', "")
     }
 
-    /// A session on a server of its own, which ends when the lab is dropped.
+    /// Starts a server and opens a session. The server stops when the lab is dropped.
     async fn server(name: &str) -> (Lab, Conn) {
         let sites = vec![SiteOptions::new("iad", SiteRole::PrimaryCandidate)];
         let lab = Lab::up(LabOptions {

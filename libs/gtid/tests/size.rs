@@ -1,4 +1,4 @@
-//! Huge sets: the time that reading and comparing them takes.
+//! The time to parse and compare huge sets.
 
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
@@ -40,8 +40,8 @@ fn timed<T>(run: impl Fn() -> T) -> (Duration, T) {
     })
 }
 
-/// 200,000 intervals over 50 UUIDs are read within 200 ms, compared within 50 ms and printed and subtracted in
-/// times of that order.
+/// A set of 200,000 intervals over 50 UUIDs is parsed or printed within 200 ms, and compared or subtracted within 50
+/// ms.
 /// report: B07
 #[test]
 fn a_huge_set_is_fast() {

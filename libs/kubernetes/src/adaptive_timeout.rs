@@ -1,7 +1,7 @@
-//! The timeout for requests about a Lease.
+//! An adaptive timeout for Lease requests.
 //!
-//! A short timeout notices a dead connection while there is still time to renew. But a request that is always abandoned never succeeds on
-//! an API server that is merely slow. So the timeout follows the latency that was observed.
+//! A short timeout detects a dead connection while there is still time to renew, but would make every request fail on
+//! an API server that is merely slow. The timeout therefore follows the observed latency.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,8 +10,9 @@ use tokio::time::Instant;
 
 use crate::failure::Failure;
 
-/// The longest timeout. A holder with the default lease of 10 s can still ask its peers after one request has taken this long.
-const LONGEST: Duration = Duration::from_secs(4);
+/// The maximum timeout. With the default 10 s lease, a holder still has time to ask its peers after one request has
+/// taken this long.
+const MAX_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Reads and writes are tracked separately, since admission webhooks and a slow etcd disk delay only writes.
 #[derive(Clone, Debug)]
@@ -30,7 +31,7 @@ impl AdaptiveTimeout {
         }
     }
 
-    /// Calls `send` with the timeout for a request of this method, and learns from how long it took.
+    /// Calls `send` with the current timeout for `method`, and adjusts the timeout to the observed latency.
     pub(crate) async fn run<T, F: Future<Output = Result<T, Failure>>>(
         &self,
         method: http::Method,
@@ -41,18 +42,18 @@ impl AdaptiveTimeout {
         } else {
             &self.write
         };
-        let of = |limit: &Mutex<Duration>| *limit.lock().unwrap_or_else(PoisonError::into_inner);
+        let load = |limit: &Mutex<Duration>| *limit.lock().unwrap_or_else(PoisonError::into_inner);
         // A write is never faster than a read.
-        let limit = of(current).max(of(&self.read));
+        let limit = load(current).max(load(&self.read));
         let began = Instant::now();
         let answer = send(limit).await;
-        *current.lock().unwrap_or_else(PoisonError::into_inner) = next(self.shortest, limit, began.elapsed());
+        *current.lock().unwrap_or_else(PoisonError::into_inner) = next_timeout(self.shortest, limit, began.elapsed());
         answer
     }
 }
 
-fn next(shortest: Duration, limit: Duration, took: Duration) -> Duration {
-    let longest = LONGEST.max(shortest);
+fn next_timeout(shortest: Duration, limit: Duration, took: Duration) -> Duration {
+    let longest = MAX_TIMEOUT.max(shortest);
     if took < limit {
         (took * 2).clamp(shortest, longest)
     } else if limit < longest {
@@ -67,13 +68,14 @@ fn next(shortest: Duration, limit: Duration, took: Duration) -> Duration {
 mod tests {
     use super::*;
 
-    /// The timeout grows after a timeout, stays long while answers are slow, and is short again after a fast answer or a second timeout.
+    /// The timeout grows after a request times out, stays long while responses are slow, and resets after a fast
+    /// response or a second timeout.
     #[test]
     fn the_timeout_follows_the_latency() {
         let second = Duration::from_secs(1);
-        assert_eq!(next(second, second, second), LONGEST);
-        assert_eq!(next(second, LONGEST, second * 3), LONGEST);
-        assert_eq!(next(second, LONGEST, second / 100), second);
-        assert_eq!(next(second, LONGEST, LONGEST), second);
+        assert_eq!(next_timeout(second, second, second), MAX_TIMEOUT);
+        assert_eq!(next_timeout(second, MAX_TIMEOUT, second * 3), MAX_TIMEOUT);
+        assert_eq!(next_timeout(second, MAX_TIMEOUT, second / 100), second);
+        assert_eq!(next_timeout(second, MAX_TIMEOUT, MAX_TIMEOUT), second);
     }
 }

@@ -1,4 +1,4 @@
-//! The caches' side of the API server: labels on their pods, and the Secret with their password.
+//! Labels cache pods and reads the cache password from its Secret.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,9 @@ use crate::pods::{KnownPods, Labels, Pod, Pods, value};
 use crate::publication::error;
 use crate::secrets::read_secret;
 
-/// The label of what a cache is.
+/// The label for a cache's role.
 const ROLE: &str = "shipstream.io/dragonfly-role";
-/// The label that the group's cache Service selects by, beside the role.
+/// The label that the group's cache Service selects by, in addition to the role.
 const TRAFFIC: &str = "shipstream.io/dragonfly-traffic";
 const ENABLED: &str = "enabled";
 /// The label and value by which the Dragonfly operator marks its pods.
@@ -26,9 +26,9 @@ pub struct KubernetesCaches {
     pods: KnownPods,
 }
 
-/// Why there is no password.
+/// An error reading the cache password.
 #[derive(Debug, thiserror::Error)]
-#[error("the password of the caches of {group} (Secret {secret}, key {key}): {detail}")]
+#[error("cannot read the cache password of {group} (Secret {secret}, key {key}): {detail}")]
 pub struct PasswordError {
     group: String,
     secret: String,
@@ -37,7 +37,7 @@ pub struct PasswordError {
 }
 
 impl KubernetesCaches {
-    /// On this client.
+    /// Creates the adapter.
     pub fn new(client: Client) -> Self {
         Self {
             client,
@@ -55,10 +55,10 @@ impl KubernetesCaches {
         }
     }
 
-    /// The password that the group names; none when it names none.
+    /// Reads the cache password, or returns `None` if the group does not configure one.
     ///
     /// # Errors
-    /// When the Secret or the key cannot be read.
+    /// Fails if the Secret or its key cannot be read.
     pub async fn password(&self, group: &Group) -> Result<Option<SecretString>, PasswordError> {
         let Some(auth) = group.spec.dragonfly.as_ref().and_then(|cache| cache.auth.as_ref()) else {
             return Ok(None);
@@ -87,7 +87,7 @@ impl CachePublication for KubernetesCaches {
         group: &Group,
         labels: &BTreeMap<SiteName, CacheLabels>,
     ) -> Result<u32, PublicationError> {
-        let labels = labels.iter().map(|(site, labels)| (site.clone(), written(*labels)));
+        let labels = labels.iter().map(|(site, labels)| (site.clone(), to_labels(*labels)));
         let (changed, problems) = self.pods(group).label(&labels.collect(), |_, _| true).await;
         if problems.is_empty() {
             Ok(changed)
@@ -107,7 +107,7 @@ impl CachePublication for KubernetesCaches {
     }
 }
 
-fn written(labels: CacheLabels) -> Labels {
+fn to_labels(labels: CacheLabels) -> Labels {
     Labels::from([
         (ROLE, Some(labels.role.as_str())),
         (TRAFFIC, labels.traffic.then_some(ENABLED)),

@@ -1,4 +1,4 @@
-//! A client whose failures are visible: bounded in time, and without retries that the caller does not see.
+//! Creates a Kubernetes client with timeouts and without hidden retries, so that callers see every failure.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,62 +8,62 @@ use http::header::USER_AGENT;
 use kube::config::{InferConfigError, KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
 
-/// How long opening a connection may take.
+/// Timeout for opening a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the connection may refuse to take the bytes of a request.
+/// Timeout for writing a request to the connection.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where the API server is, and which program asks.
+/// Options for connecting to the API server.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectOptions {
-    /// A kubeconfig file; without it `KUBECONFIG`, `~/.kube/config` and the pod's service account are tried in this order.
+    /// A kubeconfig file. If unset, `KUBECONFIG`, `~/.kube/config` and the pod's service account are tried in order.
     pub kubeconfig: Option<PathBuf>,
-    /// Which program asks, for the API server's audit log: `bloodraven-` and this.
+    /// The component's name. The user agent in the API server's audit log is `bloodraven-` followed by this name.
     pub program: &'static str,
 }
 
-/// Why there is no client.
+/// An error creating the client.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// The named file cannot be used.
-    #[error("{path} is no usable kubeconfig file")]
+    /// The specified kubeconfig file cannot be loaded.
+    #[error("cannot load kubeconfig file {path}")]
     Kubeconfig {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The underlying error.
         #[source]
         source: KubeconfigError,
     },
-    /// No file was named and none of the usual places has a configuration.
+    /// No file was specified, and none of the default locations has a configuration.
     #[error(
-        "no cluster is configured; name a kubeconfig file by --kubeconfig or KUBECONFIG, or run in a pod with a service account"
+        "no cluster is configured; specify a kubeconfig file with --kubeconfig or KUBECONFIG, or run in a pod with a service account"
     )]
     Infer(#[from] InferConfigError),
-    /// The configuration is readable and makes no client.
-    #[error("the client for {server} cannot be made")]
+    /// The configuration was loaded, but no client can be created from it.
+    #[error("cannot create a Kubernetes client for {server}")]
     Client {
         /// The server's address.
         server: String,
-        /// What the client library said.
+        /// The client library's error.
         #[source]
         source: Box<kube::Error>,
     },
 }
 
-/// Makes a client. Nothing is sent yet; connections are opened at the first request and kept warm.
+/// Creates a client. Connections are opened on the first request and then reused.
 ///
 /// # Errors
-/// When the configuration is absent, unreadable or makes no client.
+/// Fails if the configuration is missing, unreadable or invalid.
 pub async fn connect(options: &ConnectOptions) -> Result<Client, ConnectError> {
     let mut config = match &options.kubeconfig {
         Some(path) => from_file(path).await?,
         None => Config::infer().await?,
     };
-    // A silent second attempt would turn a refused write into one of unknown result (PF-DUR-02).
+    // A hidden retry would turn a rejected write into one with an unknown outcome (PF-DUR-02).
     config.default_retry = false;
     config.connect_timeout = Some(CONNECT_TIMEOUT);
     config.write_timeout = Some(WRITE_TIMEOUT);
-    // Watches wait for long; each request has a deadline of its own instead.
+    // Watches are idle for long periods, so each request sets its own deadline instead.
     config.read_timeout = None;
     let program = format!("bloodraven-{}/{}", options.program, env!("CARGO_PKG_VERSION"));
     if let Ok(program) = program.parse() {
@@ -76,7 +76,8 @@ pub async fn connect(options: &ConnectOptions) -> Result<Client, ConnectError> {
     })
 }
 
-/// What an API server of its version lacks; nothing when it lacks nothing, or does not answer.
+/// Returns a warning about features that the API server's version lacks, or `None` if it lacks none or does not
+/// respond.
 pub async fn version_hint(client: &Client) -> Option<String> {
     hint(&client.apiserver_version().await.ok()?.git_version)
 }
@@ -84,8 +85,8 @@ pub async fn version_hint(client: &Client) -> Option<String> {
 fn hint(version: &str) -> Option<String> {
     (Version::read(version)? < KUBERNETES).then(|| {
         format!(
-            "Kubernetes {version} does not know the validation rules of MysqlFailoverGroup, which {KUBERNETES} and later check when a group is \
-             written; what is wrong with a group is told by its condition Ready instead"
+            "Kubernetes {version} does not enforce the validation rules of MysqlFailoverGroup; {KUBERNETES} and later check them when a group is \
+             written. An invalid group is reported in its Ready condition instead"
         )
     })
 }
@@ -105,7 +106,7 @@ async fn from_file(path: &Path) -> Result<Config, ConnectError> {
 mod tests {
     use super::*;
 
-    /// An API server without validation rules works, and is named with what it lacks.
+    /// An API server without validation rules is supported, with a warning.
     #[test]
     fn old_api_servers_get_a_hint() {
         assert!(hint("v1.24.17-eks-1").unwrap().contains("1.25.0"));

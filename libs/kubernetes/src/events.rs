@@ -1,7 +1,7 @@
-//! Kubernetes Events: best effort, in the background, repeated ones counted (PF-DUR-13).
+//! Sends Kubernetes Events in the background, on a best-effort basis, and aggregates repeats (PF-DUR-13).
 //!
-//! A run has most Events while writes stand still, and it waits for the API server then. So Events are sent a moment later, with
-//! the time at which they happened.
+//! A run emits most of its Events during the write outage, when it is also waiting for the API server. Events are
+//! therefore sent after a short delay, with their original timestamps.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,24 +22,24 @@ use tokio::time::Instant;
 
 use crate::CONTROLLER;
 
-/// How many Events may wait; more are dropped, since a longer queue does not help when the API server is slow.
-const QUEUE: usize = 256;
-/// How many Events are remembered for counting.
-const REMEMBERED: usize = 1024;
-/// Within this time after the last one, the same reason and message of the same group is the same Event again.
-const WINDOW: Duration = Duration::from_secs(60);
-/// How long an Event waits before it is sent: longer than a planned failover takes from its acceptance until writes go on.
-const REST: Duration = Duration::from_secs(1);
-/// How long sending one Event may take.
+/// Capacity of the queue. Further Events are dropped, because a longer queue does not help with a slow API server.
+const QUEUE_CAPACITY: usize = 256;
+/// Maximum number of Events tracked for aggregation.
+const MAX_TRACKED: usize = 1024;
+/// An Event with the same group, reason and message counts as a repeat within this time of the last occurrence.
+const AGGREGATION_WINDOW: Duration = Duration::from_secs(60);
+/// Delay before an Event is sent. It is longer than a planned failover takes from acceptance until writes resume.
+const SEND_DELAY: Duration = Duration::from_secs(1);
+/// Timeout for sending one Event.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest note that the API server takes, in bytes.
+/// The longest note that the API server accepts, in bytes.
 const NOTE_LENGTH: usize = 1024;
-/// The longest name of an object, less the dot and the 32 digits that make an Event's name unique.
+/// The maximum length of an object name, minus the dot and the 32 digits that make an Event's name unique.
 const NAME_LENGTH: usize = 253 - 33;
-/// What the controller was doing.
+/// The `action` field of every Event.
 const ACTION: &str = "PlannedFailover";
 
-/// Where Events are put. Clones share one queue.
+/// The sending end of the Event queue. Clones share one queue.
 #[derive(Clone)]
 pub(crate) struct EventSink {
     queue: mpsc::Sender<Item>,
@@ -51,7 +51,7 @@ enum Item {
     Flush(oneshot::Sender<()>),
 }
 
-/// What makes two Events the same.
+/// Events with equal keys are aggregated.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct EventKey {
     uid: ObjectUid,
@@ -62,7 +62,7 @@ struct EventKey {
 struct Emitted {
     key: GroupKey,
     resource_version: String,
-    same: EventKey,
+    event_key: EventKey,
     at: Timestamp,
     due: Instant,
 }
@@ -74,18 +74,18 @@ struct Sent {
     last: Duration,
 }
 
-/// What to do with one more Event.
+/// How to send an Event.
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
-    /// It is new.
+    /// Create a new Event.
     Create,
-    /// It is a repeat of that one; raises its count to this.
+    /// Set the count of the named existing Event.
     Count(String, i32),
 }
 
 /// The Events of the last minute.
 #[derive(Default)]
-struct Memory {
+struct RecentEvents {
     sent: HashMap<EventKey, Sent>,
 }
 
@@ -93,20 +93,20 @@ struct Worker<C> {
     client: Client,
     clock: C,
     instance: String,
-    memory: Memory,
+    recent: RecentEvents,
     number: u64,
 }
 
 impl EventSink {
-    /// Starts the task that sends; it ends with the last sink.
+    /// Spawns the task that sends Events. The task exits when the last sink is dropped.
     pub(crate) fn start(client: Client, clock: impl Clock, instance: String) -> Self {
-        let (queue, items) = mpsc::channel(QUEUE);
+        let (queue, items) = mpsc::channel(QUEUE_CAPACITY);
         let time = clock.clone();
         let worker = Worker {
             client,
             clock,
             instance,
-            memory: Memory::default(),
+            recent: RecentEvents::default(),
             number: 0,
         };
         tokio::spawn(worker.run(items));
@@ -121,24 +121,24 @@ impl EventSink {
         let emitted = Emitted {
             key: group.key.clone(),
             resource_version: group.resource_version.to_string(),
-            same: EventKey {
+            event_key: EventKey {
                 uid: group.uid.clone(),
                 reason,
                 note: note(reason, message),
             },
             at: (self.now)(),
-            due: Instant::now() + REST,
+            due: Instant::now() + SEND_DELAY,
         };
         if self.queue.try_send(Item::Emitted(emitted)).is_err() {
             tracing::warn!(group = %group.key, %reason, message, "Event dropped: too many are waiting to be sent");
         }
     }
 
-    /// Waits until everything queued so far was sent or given up.
+    /// Waits until all Events queued so far have been sent or dropped.
     pub(crate) async fn flush(&self) {
         let (done, waiting) = oneshot::channel();
         if self.queue.send(Item::Flush(done)).await.is_ok() {
-            // The worker ends only with the runtime, and then this caller ends too.
+            // The worker drops `done` only when the runtime shuts down, which also stops this caller.
             let _ = waiting.await;
         }
     }
@@ -161,7 +161,7 @@ impl<C: Clock> Worker<C> {
     }
 
     async fn send(&mut self, emitted: Emitted) {
-        let step = self.memory.step(&emitted.same, self.clock.monotonic());
+        let step = self.recent.step(&emitted.event_key, self.clock.monotonic());
         let api: Api<Event> = Api::namespaced(self.client.clone(), &emitted.key.namespace);
         let attempt = async {
             match &step {
@@ -182,13 +182,13 @@ impl<C: Clock> Worker<C> {
         self.number += 1;
         let problem = match result {
             Ok(Ok((name, count))) => {
-                self.memory.sent(emitted.same, name, count, self.clock.monotonic());
+                self.recent.sent(emitted.event_key, name, count, self.clock.monotonic());
                 return;
             }
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no answer within {SEND_TIMEOUT:?}"),
+            Err(_) => format!("no response within {SEND_TIMEOUT:?}"),
         };
-        let EventKey { reason, note, .. } = emitted.same;
+        let EventKey { reason, note, .. } = emitted.event_key;
         tracing::warn!(group = %emitted.key, %reason, note, problem, "Event could not be sent");
     }
 
@@ -196,14 +196,14 @@ impl<C: Clock> Worker<C> {
         let Emitted {
             key,
             resource_version,
-            same,
+            event_key,
             at,
             due: _,
         } = emitted;
         let nanoseconds = at.inner().as_nanosecond();
         let name = format!(
             "{}.{nanoseconds:016x}{:016x}",
-            shortened(&key.name, NAME_LENGTH),
+            truncate(&key.name, NAME_LENGTH),
             self.number
         );
         Event {
@@ -214,17 +214,24 @@ impl<C: Clock> Worker<C> {
             },
             event_time: Some(MicroTime(at.inner())),
             reporting_controller: Some(CONTROLLER.to_owned()),
-            reporting_instance: Some(shortened(&self.instance, 128).to_owned()),
+            reporting_instance: Some(truncate(&self.instance, 128).to_owned()),
             action: Some(ACTION.to_owned()),
-            reason: Some(same.reason.to_string()),
-            note: Some(same.note.clone()),
-            type_: Some(if same.reason.is_warning() { "Warning" } else { "Normal" }.to_owned()),
+            reason: Some(event_key.reason.to_string()),
+            note: Some(event_key.note.clone()),
+            type_: Some(
+                if event_key.reason.is_warning() {
+                    "Warning"
+                } else {
+                    "Normal"
+                }
+                .to_owned(),
+            ),
             regarding: Some(ObjectReference {
                 api_version: Some(format!("{API_GROUP}/{API_VERSION}")),
                 kind: Some(KIND.to_owned()),
                 namespace: Some(key.namespace.clone()),
                 name: Some(key.name.clone()),
-                uid: Some(same.uid.to_string()),
+                uid: Some(event_key.uid.to_string()),
                 resource_version: Some(resource_version.clone()),
                 ..ObjectReference::default()
             }),
@@ -233,34 +240,36 @@ impl<C: Clock> Worker<C> {
     }
 }
 
-impl Memory {
-    fn step(&mut self, same: &EventKey, now: Duration) -> Step {
-        self.sent.retain(|_, sent| now.saturating_sub(sent.last) < WINDOW);
-        match self.sent.get(same) {
+impl RecentEvents {
+    fn step(&mut self, event_key: &EventKey, now: Duration) -> Step {
+        self.sent
+            .retain(|_, sent| now.saturating_sub(sent.last) < AGGREGATION_WINDOW);
+        match self.sent.get(event_key) {
             Some(sent) => Step::Count(sent.name.clone(), sent.count.saturating_add(1)),
             None => Step::Create,
         }
     }
 
-    fn sent(&mut self, same: EventKey, name: String, count: i32, now: Duration) {
-        if self.sent.len() < REMEMBERED || self.sent.contains_key(&same) {
-            self.sent.insert(same, Sent { name, count, last: now });
+    fn sent(&mut self, event_key: EventKey, name: String, count: i32, now: Duration) {
+        if self.sent.len() < MAX_TRACKED || self.sent.contains_key(&event_key) {
+            self.sent.insert(event_key, Sent { name, count, last: now });
         }
     }
 }
 
-/// The message, and behind it where the runbook says what to do. A run that was rolled back leaves nothing to do.
+/// Builds the Event's note: the message, followed by a link to the runbook. A rolled-back run needs no action and gets
+/// no link.
 fn note(reason: EventReason, message: &str) -> String {
-    let is_over = message.starts_with(Outcome::RolledBack.as_str());
-    let link = match Section::of_event(reason).filter(|_| !is_over) {
+    let is_rolled_back = message.starts_with(Outcome::RolledBack.as_str());
+    let link = match Section::of_event(reason).filter(|_| !is_rolled_back) {
         Some(section) => format!(" ({})", section.link()),
         None => String::new(),
     };
-    format!("{}{link}", shortened(message, NOTE_LENGTH - link.len()))
+    format!("{}{link}", truncate(message, NOTE_LENGTH - link.len()))
 }
 
-/// The longest start of `text` that has at most `bytes` bytes.
-fn shortened(text: &str, bytes: usize) -> &str {
+/// Truncates `text` to at most `bytes` bytes, at a character boundary.
+fn truncate(text: &str, bytes: usize) -> &str {
     text.get(..text.floor_char_boundary(bytes)).unwrap_or(text)
 }
 
@@ -268,7 +277,7 @@ fn shortened(text: &str, bytes: usize) -> &str {
 mod tests {
     use super::*;
 
-    fn same(note: &str) -> EventKey {
+    fn event_key(note: &str) -> EventKey {
         EventKey {
             uid: ObjectUid::new("u-1"),
             reason: EventReason::PlannedFailoverRejected,
@@ -276,57 +285,57 @@ mod tests {
         }
     }
 
-    /// The same reason and message within a minute is counted; another message or a later minute is a new Event.
-    /// spec: PF-DUR-13
+    /// The same reason and message within a minute increment the count. A different message or a later repeat creates a
+    /// new Event. spec: PF-DUR-13
     #[test]
     fn repeated_events_are_counted() {
-        let mut memory = Memory::default();
+        let mut recent = RecentEvents::default();
         let at = Duration::from_secs;
-        assert_eq!(memory.step(&same("a"), at(0)), Step::Create);
-        memory.sent(same("a"), "e1".to_owned(), 1, at(0));
-        assert_eq!(memory.step(&same("a"), at(59)), Step::Count("e1".to_owned(), 2));
-        memory.sent(same("a"), "e1".to_owned(), 2, at(59));
-        assert_eq!(memory.step(&same("b"), at(60)), Step::Create);
-        assert_eq!(memory.step(&same("a"), at(118)), Step::Count("e1".to_owned(), 3));
-        assert_eq!(memory.step(&same("a"), at(119)), Step::Create);
+        assert_eq!(recent.step(&event_key("a"), at(0)), Step::Create);
+        recent.sent(event_key("a"), "e1".to_owned(), 1, at(0));
+        assert_eq!(recent.step(&event_key("a"), at(59)), Step::Count("e1".to_owned(), 2));
+        recent.sent(event_key("a"), "e1".to_owned(), 2, at(59));
+        assert_eq!(recent.step(&event_key("b"), at(60)), Step::Create);
+        assert_eq!(recent.step(&event_key("a"), at(118)), Step::Count("e1".to_owned(), 3));
+        assert_eq!(recent.step(&event_key("a"), at(119)), Step::Create);
     }
 
-    /// The memory of sent Events is bounded.
+    /// The number of tracked Events is bounded.
     #[test]
     fn the_memory_is_bounded() {
-        let mut memory = Memory::default();
-        for number in 0..REMEMBERED + 10 {
-            memory.sent(same(&number.to_string()), "e".to_owned(), 1, Duration::ZERO);
+        let mut recent = RecentEvents::default();
+        for number in 0..MAX_TRACKED + 10 {
+            recent.sent(event_key(&number.to_string()), "e".to_owned(), 1, Duration::ZERO);
         }
-        assert_eq!(memory.sent.len(), REMEMBERED);
+        assert_eq!(recent.sent.len(), MAX_TRACKED);
     }
 
-    /// An Event about a state that pages an administrator ends with the link to what to do about it, however long its message is; its beginning is
-    /// the message. A run that was rolled back pages none.
+    /// An Event for a state that pages an administrator starts with the message and ends with the runbook link, however
+    /// long the message is. A rolled-back run does not page.
     #[test]
     fn events_lead_to_the_runbook() {
         let link = " (k8s/runbook.md#mysqlgroupwithoutwriter)";
-        let lost = note(EventReason::NoPrimaryDetected, "no site takes writes");
-        assert_eq!(lost, format!("no site takes writes{link}"));
+        let lost = note(EventReason::NoPrimaryDetected, "no site is writable");
+        assert_eq!(lost, format!("no site is writable{link}"));
         let long = note(EventReason::NoPrimaryDetected, &"é".repeat(NOTE_LENGTH));
         assert!(
             long.len() <= NOTE_LENGTH && long.starts_with("éé") && long.ends_with(link),
             "{long}"
         );
         assert_eq!(note(EventReason::PlannedFailoverStarted, "to pdx"), "to pdx");
-        for (outcome, leads) in [(Outcome::RolledBack, false), (Outcome::SourceLeftFenced, true)] {
+        for (outcome, has_link) in [(Outcome::RolledBack, false), (Outcome::SourceLeftFenced, true)] {
             let ended = note(
                 EventReason::PlannedFailoverFailed,
                 &format!("{outcome} (LagTimeout): it lags"),
             );
-            assert_eq!(ended.contains("#mysqlfailoverneedshuman"), leads, "{ended}");
+            assert_eq!(ended.contains("#mysqlfailoverneedshuman"), has_link, "{ended}");
         }
     }
 
-    /// A long message is cut between characters.
+    /// A long message is truncated at a character boundary.
     #[test]
     fn long_messages_are_cut_between_characters() {
-        assert_eq!(shortened("aéé", 4), "aé");
-        assert_eq!(shortened("short", 1024), "short");
+        assert_eq!(truncate("aéé", 4), "aé");
+        assert_eq!(truncate("short", 1024), "short");
     }
 }

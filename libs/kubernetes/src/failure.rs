@@ -1,4 +1,4 @@
-//! What a failed request tells about its effect.
+//! Classifies failed requests by whether they may have taken effect.
 
 use std::error::Error as _;
 use std::fmt::Write as _;
@@ -8,23 +8,23 @@ use bloodraven_ports::StoreError;
 use bloodraven_types::GroupKey;
 use kube::core::Status;
 
-/// Why a request has no result.
+/// A failed API request.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The API server answered.
+    /// The API server returned an error status.
     Answered(Box<Status>),
-    /// There was no answer, or none that can be read.
+    /// There was no response, or it could not be parsed.
     Unanswered(String),
 }
 
 impl Failure {
-    /// The request was not answered in time.
+    /// Creates the failure for a request that timed out.
     pub(crate) fn timed_out(after: Duration) -> Self {
-        Self::Unanswered(format!("no answer within {after:?}"))
+        Self::Unanswered(format!("no response within {after:?}"))
     }
 
-    /// Whether the API server says that the object is not there. A server that does not know the resource answers 404
-    /// too, without naming the object.
+    /// Whether the API server reports that the object does not exist. A server that does not serve the resource type
+    /// also returns 404, but without naming the object.
     pub(crate) fn is_absent(&self, name: &str) -> bool {
         match self {
             Self::Answered(status) => {
@@ -34,18 +34,18 @@ impl Failure {
         }
     }
 
-    /// Whether the object is no longer the version that the write was conditioned on.
+    /// Whether the write's resource version precondition failed.
     pub(crate) fn is_conflict(&self) -> bool {
         matches!(self, Self::Answered(status) if status.code == 409)
     }
 
-    /// Whether the right to do so is missing.
+    /// Whether the request was denied for lack of permission.
     pub(crate) fn is_forbidden(&self) -> bool {
         matches!(self, Self::Answered(status) if status.code == 403)
     }
 
-    /// Whether an invalid write (422) was one of these fields.
-    fn names_field(status: &Status, field: &str) -> bool {
+    /// Whether `field` is among the causes of an invalid write (422).
+    fn has_invalid_field(status: &Status, field: &str) -> bool {
         status
             .details
             .iter()
@@ -53,8 +53,8 @@ impl Failure {
             .any(|cause| cause.field == field)
     }
 
-    /// What the failure means for a write of the group, conditioned on `version`.
-    pub(crate) fn of_group(self, key: &GroupKey, version: &str) -> StoreError {
+    /// Maps the failure of a group request that was conditional on `version` to a [`StoreError`].
+    pub(crate) fn into_store_error(self, key: &GroupKey, version: &str) -> StoreError {
         let group = key.to_string();
         if self.is_absent(&key.name) {
             return StoreError::NotFound { group };
@@ -62,8 +62,8 @@ impl Failure {
         match self {
             Self::Unanswered(detail) => StoreError::Ambiguous { group, detail },
             Self::Answered(status) => {
-                // A merge patch with another uid is an invalid change of an immutable field, not a conflict.
-                let other_object = status.code == 422 && Self::names_field(&status, "metadata.uid");
+                // A merge patch with a different UID is rejected as a change to an immutable field, not with 409.
+                let other_object = status.code == 422 && Self::has_invalid_field(&status, "metadata.uid");
                 match status.code {
                     409 => StoreError::Conflict {
                         group,
@@ -78,7 +78,7 @@ impl Failure {
                         code: status.code,
                         detail: status.message.clone(),
                     },
-                    // 408 and 5xx: the server gave up on a request that it may have carried out.
+                    // 408 and 5xx: the server may have applied the request before failing.
                     code => StoreError::Ambiguous {
                         group,
                         detail: format!("{code}: {}", status.message),
@@ -128,7 +128,7 @@ mod tests {
         Failure::Answered(Status::failure("why", "Reason").with_code(code).boxed())
     }
 
-    /// An answer of 4xx says that the write did not happen; 408, 5xx and no answer leave it open. spec: PF-DUR-02
+    /// A 4xx response means that the write was not applied; 408, 5xx and no response are ambiguous. spec: PF-DUR-02
     #[rstest]
     #[case(400, "Refused")]
     #[case(401, "Refused")]
@@ -142,36 +142,36 @@ mod tests {
     #[case(503, "Ambiguous")]
     #[case(504, "Ambiguous")]
     fn answers_are_told_apart(#[case] code: u16, #[case] wanted: &str) {
-        let error = answered(code).of_group(&key(), "7");
+        let error = answered(code).into_store_error(&key(), "7");
         assert!(format!("{error:?}").starts_with(wanted), "{code}: {error:?}");
     }
 
-    /// A request without an answer may have been carried out. spec: PF-DUR-02
+    /// A request without a response may have been applied. spec: PF-DUR-02
     #[test]
     fn silence_is_ambiguous() {
-        let error = Failure::timed_out(Duration::from_secs(5)).of_group(&key(), "7");
+        let error = Failure::timed_out(Duration::from_secs(5)).into_store_error(&key(), "7");
         assert!(matches!(error, StoreError::Ambiguous { .. }), "{error:?}");
     }
 
-    /// Only a 404 that names the object says that the object is gone; a resource that is not served does not.
+    /// Only a 404 that names the object means that it was deleted. A 404 for an unserved resource type does not.
     #[test]
     fn an_unserved_resource_is_no_deleted_group() {
         let details = serde_json::from_value(json!({ "name": "orders" })).unwrap();
         let absent = Status::failure("gone", "NotFound").with_code(404).with_details(details);
-        let error = Failure::Answered(absent.boxed()).of_group(&key(), "7");
+        let error = Failure::Answered(absent.boxed()).into_store_error(&key(), "7");
         assert!(matches!(error, StoreError::NotFound { .. }), "{error:?}");
-        let error = answered(404).of_group(&key(), "7");
+        let error = answered(404).into_store_error(&key(), "7");
         assert!(matches!(error, StoreError::Refused { code: 404, .. }), "{error:?}");
     }
 
-    /// A patch of a group that was made again under its name is a conflict, not an invalid write. spec: PF-CLM-08
+    /// Patching a group that was recreated under the same name is a conflict, not an invalid write. spec: PF-CLM-08
     #[test]
     fn another_uid_is_a_conflict() {
         let details = serde_json::from_value(json!({ "causes": [{ "field": "metadata.uid" }] })).unwrap();
         let status = Status::failure("immutable", "Invalid")
             .with_code(422)
             .with_details(details);
-        let error = Failure::Answered(status.boxed()).of_group(&key(), "7");
+        let error = Failure::Answered(status.boxed()).into_store_error(&key(), "7");
         assert!(matches!(error, StoreError::Conflict { .. }), "{error:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Deployment holds on a real API server: listing, watching, and the end of one that was not renewed or is revoked.
+//! Lists and watches deployment holds, and deletes those that have expired or been revoked.
 
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use kube::{Api, Client};
 
 use crate::failure::Failure;
 use crate::requests::within;
-use crate::watch::{Pause, WATCH_SECONDS};
+use crate::watch::{ConstantBackoff, WATCH_TIMEOUT_SECONDS};
 
-/// How long the end of a hold may take; it is tried again.
-const END_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for deleting a hold. The caller retries.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Ends holds with the rights of its client.
+/// Deletes deployment holds, using the permissions of its client.
 #[derive(Clone)]
 pub struct KubernetesHolds(Client);
 
-/// The holds of one group, from the API server's quorum read.
+/// Lists the holds of one group with a quorum read.
 pub(crate) async fn list(client: &Client, key: &GroupKey, limit: Duration) -> Result<Vec<DeploymentHold>, Failure> {
     let api: Api<Lease> = Api::namespaced(client.clone(), &key.namespace);
     let selector = format!("{HOLD_KIND_LABEL}={HOLD_KIND},{GROUP_LABEL}={}", key.name);
@@ -33,7 +33,7 @@ pub(crate) async fn list(client: &Client, key: &GroupKey, limit: Duration) -> Re
 }
 
 impl KubernetesHolds {
-    /// Holds on this client.
+    /// Creates the adapter.
     pub const fn new(client: Client) -> Self {
         Self(client)
     }
@@ -49,13 +49,13 @@ impl HoldStore for KubernetesHolds {
             }),
             ..DeleteParams::default()
         };
-        let Err(failure) = within(END_TIMEOUT, api.delete(&hold.name, &params)).await else {
+        let Err(failure) = within(DELETE_TIMEOUT, api.delete(&hold.name, &params)).await else {
             return Ok(true);
         };
         if failure.is_absent(&hold.name) {
             return Ok(false);
         }
-        match failure.of_group(&hold.group, hold.resource_version.as_str()) {
+        match failure.into_store_error(&hold.group, hold.resource_version.as_str()) {
             StoreError::Conflict { .. } => Ok(false),
             error @ (StoreError::NotFound { .. }
             | StoreError::Refused { .. }
@@ -65,7 +65,7 @@ impl HoldStore for KubernetesHolds {
     }
 }
 
-/// Watches the holds of a namespace, or of all. The stream never ends: after a failure it lists them again.
+/// Watches the holds in one namespace or in all. The stream never ends: after a failure, it lists the holds again.
 pub fn watch_holds(client: Client, namespace: Option<&str>) -> impl Stream<Item = HoldEvent> + Send + use<> {
     let api: Api<Lease> = match namespace {
         Some(namespace) => Api::namespaced(client, namespace),
@@ -73,12 +73,12 @@ pub fn watch_holds(client: Client, namespace: Option<&str>) -> impl Stream<Item 
     };
     let config = watcher::Config::default()
         .labels(&format!("{HOLD_KIND_LABEL}={HOLD_KIND}"))
-        .timeout(WATCH_SECONDS);
+        .timeout(WATCH_TIMEOUT_SECONDS);
     watcher(api, config)
-        .backoff(Pause)
+        .backoff(ConstantBackoff)
         .scan(Vec::new(), |listed, event| {
             let event = match event {
-                Ok(event) => taken_in(listed, event),
+                Ok(event) => to_hold_event(listed, event),
                 Err(error) => {
                     tracing::warn!(error = %error, "watching deployment holds failed; listing them again");
                     None
@@ -89,7 +89,7 @@ pub fn watch_holds(client: Client, namespace: Option<&str>) -> impl Stream<Item 
         .flatten()
 }
 
-fn taken_in(listed: &mut Vec<DeploymentHold>, event: watcher::Event<Lease>) -> Option<HoldEvent> {
+fn to_hold_event(listed: &mut Vec<DeploymentHold>, event: watcher::Event<Lease>) -> Option<HoldEvent> {
     match event {
         watcher::Event::Init => {
             listed.clear();
@@ -123,27 +123,27 @@ mod tests {
         .unwrap()
     }
 
-    /// A listing that breaks off tells nothing; a whole one tells all holds at once, so that one that vanished in a gap
-    /// of the watch is noticed. report: B56
+    /// An interrupted list reports nothing. A complete list reports all holds at once, so that a hold deleted during a
+    /// gap in the watch is noticed. report: B56
     #[test]
     fn only_a_whole_listing_is_told() {
         let mut listed = Vec::new();
-        let mut told = |event| taken_in(&mut listed, event);
-        assert_eq!(told(watcher::Event::Init), None);
-        assert_eq!(told(watcher::Event::InitApply(lease("a"))), None);
-        assert_eq!(told(watcher::Event::Init), None);
-        assert_eq!(told(watcher::Event::InitApply(lease("b"))), None);
-        let Some(HoldEvent::Listed(all)) = told(watcher::Event::InitDone) else {
-            panic!("not told")
+        let mut handle = |event| to_hold_event(&mut listed, event);
+        assert_eq!(handle(watcher::Event::Init), None);
+        assert_eq!(handle(watcher::Event::InitApply(lease("a"))), None);
+        assert_eq!(handle(watcher::Event::Init), None);
+        assert_eq!(handle(watcher::Event::InitApply(lease("b"))), None);
+        let Some(HoldEvent::Listed(all)) = handle(watcher::Event::InitDone) else {
+            panic!("expected a Listed event")
         };
         assert_eq!(all.len(), 1);
         assert_eq!(all[0].uid.as_str(), "b");
         assert!(matches!(
-            told(watcher::Event::Apply(lease("c"))),
+            handle(watcher::Event::Apply(lease("c"))),
             Some(HoldEvent::Applied(_))
         ));
         assert!(matches!(
-            told(watcher::Event::Delete(lease("c"))),
+            handle(watcher::Event::Delete(lease("c"))),
             Some(HoldEvent::Deleted { .. })
         ));
     }

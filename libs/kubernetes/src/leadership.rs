@@ -1,7 +1,7 @@
-//! Leadership on the API server: a program's Lease, and a client that sends no write once its process may not act.
+//! Leader election: a component's Lease, and a client that stops sending writes once its process is not the leader.
 //!
-//! `holderIdentity` is `<pod>/<process>` while a replica leads, and absent once the Lease was given back. `renewTime` is for
-//! administrators: no program compares it with a clock.
+//! `holderIdentity` is `<pod>/<process>` while there is a leader, and absent once the Lease is released. `renewTime` is
+//! informational: no component compares it with a clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,29 +24,28 @@ use serde_json::{Value, json};
 use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::failure::Failure;
 use crate::requests::{Built, patch_params, post_params, within};
-use crate::watch::{Pause, WATCH_SECONDS};
+use crate::watch::{ConstantBackoff, WATCH_TIMEOUT_SECONDS};
 
-/// The run of the machine that the leader's process belongs to.
+/// Annotation for the boot ID of the leader's host.
 const BOOT: &str = "bloodraven.shipstream.io/leader-boot";
 
-/// What may be written by a process that does not lead: Events, and questions about its own rights.
-const NO_ACTS: [&str; 2] = ["/apis/events.k8s.io/", "/apis/authorization.k8s.io/"];
+/// APIs that a non-leader may write to: Events, and reviews of its own permissions.
+const NON_LEADER_APIS: [&str; 2] = ["/apis/events.k8s.io/", "/apis/authorization.k8s.io/"];
 
-/// The Lease of one program.
+/// The leader election Lease of one component.
 #[derive(Clone)]
 pub struct KubernetesLeaders {
     client: Client,
     namespace: String,
     name: String,
-    /// Shows an administrator when the Lease was renewed.
+    /// The clock for `renewTime`, which is informational.
     now: Arc<dyn Fn() -> Timestamp + Send + Sync>,
     timeout: AdaptiveTimeout,
 }
 
 impl KubernetesLeaders {
-    /// The Lease of that name; each request is given up after `timeout`, or later while the API server is slow.
-    /// Without a namespace it is in the one that the client is
-    /// configured for: a pod's own.
+    /// Creates the adapter for the Lease `name`. Each request times out after `timeout`, or later while the API server
+    /// is slow. `namespace` defaults to the client's, which in a pod is the pod's namespace.
     pub fn new(client: Client, namespace: Option<&str>, name: &str, clock: impl Clock, timeout: Duration) -> Self {
         Self {
             namespace: namespace.map_or_else(|| client.default_namespace().to_owned(), str::to_owned),
@@ -62,14 +61,14 @@ impl KubernetesLeaders {
         format!("{}/{}", self.namespace, self.name)
     }
 
-    /// Hints that something has happened to the Lease. The caller reads it before it decides.
+    /// Returns notifications that the Lease may have changed. Callers read the Lease before acting.
     pub fn changes(&self) -> impl Stream<Item = ()> + Send + use<> {
         let api: Api<Lease> = Api::namespaced(self.client.clone(), &self.namespace);
         let one = watcher::Config::default()
             .fields(&format!("metadata.name={}", self.name))
-            .timeout(WATCH_SECONDS);
-        // What fails is of no interest: the Lease is looked at every so often without a hint.
-        watcher(api, one).backoff(Pause).map(drop)
+            .timeout(WATCH_TIMEOUT_SECONDS);
+        // Watch errors can be ignored, because the Lease is also polled.
+        watcher(api, one).backoff(ConstantBackoff).map(drop)
     }
 
     fn requests(&self) -> Request {
@@ -122,16 +121,16 @@ impl KubernetesLeaders {
     fn read(&self, object: &Value) -> Result<LeaderLease, LeaderError> {
         let text = |pointer: &str| object.pointer(pointer).and_then(Value::as_str);
         let number = |pointer: &str| object.pointer(pointer).and_then(Value::as_u64);
-        let needed = |pointer: &str| text(pointer).ok_or_else(|| self.failed(format!("it has no {pointer}")));
+        let required = |pointer: &str| text(pointer).ok_or_else(|| self.failed(format!("field {pointer} is missing")));
         let boot = object
             .pointer("/metadata/annotations")
             .and_then(|annotations| annotations.get(BOOT))
             .and_then(Value::as_str);
-        // An administrator's edit must not keep every replica from leading: what is missing is taken for the least that it can mean.
+        // A manual edit must not prevent every pod from becoming leader, so missing fields get their minimum values.
         let seconds = number("/spec/leaseDurationSeconds").and_then(|seconds| u32::try_from(seconds).ok());
         Ok(LeaderLease {
-            uid: ObjectUid::new(needed("/metadata/uid")?),
-            version: ResourceVersion::new(needed("/metadata/resourceVersion")?),
+            uid: ObjectUid::new(required("/metadata/uid")?),
+            version: ResourceVersion::new(required("/metadata/resourceVersion")?),
             content: LeaderContent {
                 holder: text("/spec/holderIdentity")
                     .filter(|holder| !holder.is_empty())
@@ -168,9 +167,9 @@ impl LeaderStore for KubernetesLeaders {
             Ok(object) => self.read(&object),
             Err(failure) => {
                 let conflict = match &failure {
-                    // Another version, or made by another replica.
+                    // The version changed, or another pod created the Lease first.
                     Failure::Answered(status) if status.code == 409 => true,
-                    // Gone, or another object of that name: its uid cannot be changed.
+                    // The Lease was deleted (404) or recreated (422, because the UID is immutable).
                     Failure::Answered(status) => over.is_some() && matches!(status.code, 404 | 422),
                     Failure::Unanswered(_) => false,
                 };
@@ -185,15 +184,20 @@ impl LeaderStore for KubernetesLeaders {
     }
 }
 
-/// The same client for what only the leader may do: once this process leads no more, a write is not sent and has no answer.
-pub fn led(client: &Client, leadership: Leadership) -> Client {
+/// Wraps `client` for leader-only operations. Once this process loses leadership, a write is not sent and never
+/// completes.
+pub fn leader_only_client(client: &Client, leadership: Leadership) -> Client {
     let namespace = client.default_namespace().to_owned();
     let client = client.clone();
     let service = tower::service_fn(move |request: http::Request<Body>| {
         let (client, leadership) = (client.clone(), leadership.clone());
         async move {
-            let reads = *request.method() == Method::GET;
-            if !reads && !NO_ACTS.iter().any(|path| request.uri().path().starts_with(path)) {
+            let is_read = *request.method() == Method::GET;
+            if !is_read
+                && !NON_LEADER_APIS
+                    .iter()
+                    .any(|path| request.uri().path().starts_with(path))
+            {
                 leadership.or_never().await;
             }
             client.send(request).await

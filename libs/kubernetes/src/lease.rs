@@ -1,7 +1,8 @@
-//! The write lease as a `coordination.k8s.io/Lease`: reads from storage, writes conditioned on uid and version, never repeated.
+//! Stores the write lease as a `coordination.k8s.io/Lease`. Reads bypass the watch cache. Writes are conditional on the
+//! UID and resource version, and are never retried.
 //!
-//! `holderIdentity` is set only while the lease is held, so that `kubectl get lease` shows which server may take writes; the one that held
-//! it last stands in an annotation. `renewTime` is for administrators: no program compares it with a clock.
+//! `holderIdentity` is set only while the lease is held, so that `kubectl get lease` shows which server may accept
+//! writes. An annotation records the last holder. `renewTime` is informational: no component compares it with a clock.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,25 +22,25 @@ use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::failure::Failure;
 use crate::requests::{Built, patch_params, post_params, with_timeout, within};
 
-/// In which state the lease is.
+/// Annotation for the state of the lease.
 const STATE: &str = "bloodraven.shipstream.io/write-lease";
-/// The site and server that hold it, or held it last.
+/// Annotation for the site and server that hold the lease or last held it.
 const HOLDER: &str = "bloodraven.shipstream.io/write-lease-holder";
-/// The sites whose sidecars the holder may ask for promises, as `<holder's site>:<site>,<site>`: an older release leaves there what it
-/// finds.
+/// Annotation for the sites whose sidecars the holder may ask for promises, as `<holder's site>:<site>,<site>`. The
+/// holder's site is included because an older release leaves this annotation unchanged when the holder changes.
 const PEERS: &str = "bloodraven.shipstream.io/write-lease-peers";
 
-/// Write leases on a real API server.
+/// Stores write leases in the API server.
 #[derive(Clone)]
 pub struct KubernetesLeases {
     client: Client,
-    /// Shows an administrator when the lease was renewed.
+    /// The clock for `renewTime`, which is informational.
     now: Arc<dyn Fn() -> Timestamp + Send + Sync>,
     timeout: AdaptiveTimeout,
 }
 
 impl KubernetesLeases {
-    /// Leases on this client; each request is given up after `timeout`, or later while the API server is slow.
+    /// Creates the adapter. Each request times out after `timeout`, or later while the API server is slow.
     pub fn new(client: Client, clock: impl Clock, timeout: Duration) -> Self {
         Self {
             client,
@@ -86,7 +87,7 @@ impl KubernetesLeases {
         let version = over.map(|over| over.version.to_string()).unwrap_or_default();
         self.send(request)
             .await
-            .map_err(|failure| of_lease(failure, group, &version, &name))
+            .map_err(|failure| to_lease_error(failure, group, &version, &name))
     }
 }
 
@@ -100,7 +101,7 @@ impl LeaseStore for KubernetesLeases {
         {
             Ok(object) => read(group, &object).map(Some),
             Err(failure) if failure.is_absent(&name) => Ok(None),
-            Err(failure) => Err(of_lease(failure, group, "", &name)),
+            Err(failure) => Err(to_lease_error(failure, group, "", &name)),
         }
     }
 
@@ -130,7 +131,7 @@ fn path(group: &GroupKey) -> String {
 
 fn body(group: &GroupKey, name: &str, over: Option<&WriteLease>, content: &LeaseContent, now: &str) -> Value {
     let held = content.state == LeaseState::Held;
-    let changes_hands = over.is_none_or(|over| over.epoch != content.epoch);
+    let is_new_epoch = over.is_none_or(|over| over.epoch != content.epoch);
     let mut metadata = json!({
         "name": name,
         "namespace": group.namespace,
@@ -140,7 +141,7 @@ fn body(group: &GroupKey, name: &str, over: Option<&WriteLease>, content: &Lease
         let names: Vec<&str> = peers.iter().map(SiteName::as_str).collect();
         format!("{}:{}", content.holder.site, names.join(","))
     });
-    // What an earlier holder left there goes with a patch, and is not there when the lease is made.
+    // In a patch, null removes the previous holder's peers. On creation there is nothing to remove.
     if let Some(annotations) = metadata.get_mut("annotations").and_then(Value::as_object_mut)
         && (peers.is_some() || over.is_some())
     {
@@ -156,7 +157,7 @@ fn body(group: &GroupKey, name: &str, over: Option<&WriteLease>, content: &Lease
         "leaseTransitions": content.epoch.get(),
         "renewTime": now,
     });
-    if let (true, Some(spec)) = (changes_hands, spec.as_object_mut()) {
+    if let (true, Some(spec)) = (is_new_epoch, spec.as_object_mut()) {
         spec.insert("acquireTime".to_owned(), json!(now));
     }
     json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec })
@@ -208,8 +209,8 @@ fn read(group: &GroupKey, object: &Value) -> Result<WriteLease, LeaseError> {
 }
 
 fn peers(object: &Value, holder: &HolderIdentity) -> Option<BTreeSet<SiteName>> {
-    let noted = object.pointer("/metadata/annotations")?.get(PEERS)?.as_str()?;
-    let (of, names) = noted.split_once(':')?;
+    let annotation = object.pointer("/metadata/annotations")?.get(PEERS)?.as_str()?;
+    let (of, names) = annotation.split_once(':')?;
     if of != holder.site.as_str() {
         return None;
     }
@@ -217,8 +218,9 @@ fn peers(object: &Value, holder: &HolderIdentity) -> Option<BTreeSet<SiteName>> 
     Some(names.map(SiteName::new).collect())
 }
 
-/// A lease that is gone or is another object is a conflict: the version that was to be overwritten is not there.
-fn of_lease(failure: Failure, group: &GroupKey, version: &str, name: &str) -> LeaseError {
+/// Maps a failure to a [`LeaseError`]. A deleted or recreated Lease is a conflict, because the expected version no
+/// longer exists.
+fn to_lease_error(failure: Failure, group: &GroupKey, version: &str, name: &str) -> LeaseError {
     let absent = failure.is_absent(name);
     let group = group.clone();
     match failure {
@@ -261,7 +263,7 @@ mod tests {
         }
     }
 
-    /// X-LEASE-01: what is written reads back as itself in each state, conditioned on uid and version, and only a held lease has a
+    /// X-LEASE-01: a lease round-trips in every state, including its UID and version, and only a held lease has a
     /// `holderIdentity`.
     #[test]
     fn leases_read_back() {
@@ -280,12 +282,12 @@ mod tests {
         }
     }
 
-    /// X-LEASE-01: a lease that was edited into nonsense proves nothing and says what is wrong.
+    /// X-LEASE-01: a lease that was edited into an invalid state is rejected as malformed.
     #[test]
     fn nonsense_is_refused() {
         let group = GroupKey::new("default", "orders");
         let lease = lease();
-        let sound = body(
+        let valid = body(
             &group,
             "mysql-orders-writer",
             Some(&lease),
@@ -301,7 +303,7 @@ mod tests {
             ("/spec/leaseDurationSeconds", Value::Null),
             ("/metadata/annotations", json!({})),
         ] {
-            let mut edited = sound.clone();
+            let mut edited = valid.clone();
             *edited.pointer_mut(pointer).unwrap() = value;
             assert!(
                 matches!(read(&group, &edited), Err(LeaseError::Malformed { .. })),

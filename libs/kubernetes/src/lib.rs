@@ -1,18 +1,18 @@
-//! The Kubernetes adapter: groups, Events, pod labels and DNS records on a real API server.
+//! The Kubernetes adapter: stores groups, Events, pod labels and DNS records in the API server.
 //!
 //! ```text
-//! connect ─► KubernetesStore        implements GroupStore: uncached reads, conditioned writes, Events
-//!         ─► KubernetesPublication  implements Publication and DnsKeys: role labels of pods, DNSEndpoint, the key of DNS updates
-//!         ─► KubernetesTaints       implements NodeTaints: nodes that applications leave
-//!         ─► KubernetesHolds        implements HoldStore: the conditioned end of a deployment hold; watch_holds tells of them
-//!         ─► KubernetesCaches       implements CachePublication: labels of the caches' pods; their password
-//!         ─► KubernetesLeases       implements LeaseStore: the write lease of a group
-//!         ─► KubernetesLeaders      implements LeaderStore: which replica of a program acts; led: a client that only the leader writes by
-//!         ─► watch_groups           hints that a group changed; the caller reads it again before it decides
+//! connect ─► KubernetesStore        GroupStore: uncached reads, conditional writes, Events
+//!         ─► KubernetesPublication  Publication and DnsKeys: pod role labels, DNSEndpoint, TSIG key
+//!         ─► KubernetesTaints       NodeTaints: taints that move applications off nodes
+//!         ─► KubernetesHolds        HoldStore: conditional deletion of deployment holds; see also watch_holds
+//!         ─► KubernetesCaches       CachePublication: cache pod labels and the cache password
+//!         ─► KubernetesLeases       LeaseStore: a group's write lease
+//!         ─► KubernetesLeaders      LeaderStore: leader election; see also leader_only_client
+//!         ─► watch_groups           change notifications; callers read the group again before acting
 //! ```
 //!
-//! No request is repeated by this crate or by its client, except where its effect is best effort (Events). The caller, which knows what a
-//! write means, decides whether it is tried again.
+//! Neither this crate nor its client retries a request, except for best-effort ones (Events). The caller knows what a
+//! write means and decides whether to retry it.
 
 mod adaptive_timeout;
 mod cache;
@@ -34,15 +34,15 @@ mod watch;
 pub use cache::{KubernetesCaches, PasswordError};
 pub use connect::{ConnectError, ConnectOptions, connect, version_hint};
 pub use holds::{KubernetesHolds, watch_holds};
-/// The client that the adapters of this crate are made on.
+/// The Kubernetes client that this crate's adapters use.
 pub use kube::Client;
-pub use leadership::{KubernetesLeaders, led};
+pub use leadership::{KubernetesLeaders, leader_only_client};
 pub use lease::KubernetesLeases;
 pub use publication::KubernetesPublication;
-pub use rights::{Right, has_right};
+pub use rights::{Right, has_rbac_permission};
 pub use store::{KubernetesStore, StoreOptions};
 pub use taints::KubernetesTaints;
 pub use watch::{GroupEvent, watch_groups};
 
-/// The name under which all programs write: the field manager of every write and the reporting controller of every Event.
+/// The field manager of every write and the reporting controller of every Event, shared by all components.
 const CONTROLLER: &str = "bloodraven";

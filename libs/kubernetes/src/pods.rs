@@ -1,4 +1,4 @@
-//! Labels on the pods of sites: what the Services of a group select by.
+//! Sets the labels on sites' pods that a group's Services select by.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,51 +16,51 @@ use crate::requests::{patch_params, within};
 
 /// The label of a pod's site.
 const SITE: &str = "shipstream.io/site";
-/// The label of what a pod runs; a group's servers and caches carry the same group and site.
+/// The label for a pod's application. It distinguishes MySQL pods from cache pods of the same group and site.
 const NAME: &str = "app.kubernetes.io/name";
 /// The label of a pod's group.
 const INSTANCE: &str = "app.kubernetes.io/instance";
-/// How long one request may take.
+/// Timeout for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A pod's metadata. The API server leaves the rest out, so none of it is read while clients wait for a label.
+/// A pod's metadata. The API server omits the rest, which saves time while clients wait for a label change.
 pub(crate) type Pod = PartialObjectMeta<v1::Pod>;
 
-/// Labels and their values; one without a value is taken off.
+/// Labels and their desired values. A label whose value is `None` is removed.
 pub(crate) type Labels = BTreeMap<&'static str, Option<&'static str>>;
 
-/// How long pods stay known without being looked for. The publisher and the Dragonfly promoter, which label them, look more often while
-/// nothing happens.
-const KNOWN_FOR: Duration = Duration::from_secs(15);
+/// How long a cached pod list stays valid. The publisher and the Dragonfly promoter, which set the labels, refresh it
+/// more often than this while idle.
+const POD_CACHE_TTL: Duration = Duration::from_secs(15);
 
-/// The pods of groups as they were labelled last. A program that moves a role does not wait for the pods to be looked for. They are looked
-/// for when there is nothing to be moved, so a pod that has come meanwhile is found by the next call.
+/// A cache of each group's pods with their last written labels, so that a role change does not wait for a list request.
+/// Pods are listed whenever no label needs to change, so the next call finds any new pod.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KnownPods(Arc<Mutex<HashMap<GroupKey, BTreeMap<SiteName, SitePods>>>>);
 
-/// The pods of one site, and when they were looked for.
+/// The pods of one site, and when they were listed.
 #[derive(Debug)]
 struct SitePods {
     pods: Vec<Pod>,
     at: Instant,
 }
 
-/// One kind of pods that each site of a group has.
+/// The pods of one application across a group's sites.
 pub(crate) struct Pods<'a> {
     pub(crate) client: &'a Client,
     pub(crate) known: &'a KnownPods,
     pub(crate) group: &'a Group,
-    /// What they run, as their label `app.kubernetes.io/name` says.
+    /// The value of the pods' `app.kubernetes.io/name` label.
     pub(crate) program: &'static str,
-    /// The site's own selector for them; the usual labels find them when it is empty.
+    /// Returns the site's custom pod selector. If it is empty, the standard labels are used.
     pub(crate) own_selector: fn(&SiteSpec) -> &BTreeMap<String, String>,
 }
 
 impl Pods<'_> {
-    /// Labels the pods of each named site, where that changes anything. Gives how many were changed, and what could not be.
+    /// Updates the labels of each site's pods where they differ. Returns the number of pods changed, and any errors.
     ///
-    /// Those for which `urgent` holds come first: applications wait for them, and would wait longer while the API server is busy with all
-    /// others.
+    /// Pods for which `urgent` returns true are patched first. Applications wait for those, and would wait longer if
+    /// the API server were busy with the other patches.
     pub(crate) async fn label(
         &self,
         wanted: &BTreeMap<SiteName, Labels>,
@@ -73,7 +73,7 @@ impl Pods<'_> {
             for done in join_all(known.iter().map(|(pod, labels)| label(&api, pod, labels))).await {
                 match done {
                     Ok(true) => changed += 1,
-                    // What is gone or failed is seen below, if it is still to be done.
+                    // The list request below finds any deleted or failed pod that still needs a change.
                     Ok(false) | Err(_) => is_certain = false,
                 }
             }
@@ -86,7 +86,7 @@ impl Pods<'_> {
         let differing = differing.map(|(_, pod, labels)| (pod, *labels));
         let (first, others): (Vec<_>, Vec<_>) = differing.partition(|(pod, labels)| urgent(pod, labels));
         for pods in [first, others] {
-            // Each pod is labelled whatever happens to the others: taking a role off must not wait for giving it.
+            // Patch each pod independently: removing a role from one pod must not wait for adding it to another.
             for result in join_all(pods.into_iter().map(|(pod, labels)| label(&api, pod, labels))).await {
                 match result {
                     Ok(true) => changed += 1,
@@ -103,7 +103,7 @@ impl Pods<'_> {
         (changed, problems)
     }
 
-    /// The pods of one site, read now.
+    /// Lists the pods of one site, bypassing the cache.
     pub(crate) async fn of_site(&self, site: &SiteName) -> Result<Vec<Pod>, String> {
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &self.group.key.namespace);
         let wanted = BTreeMap::from([(site.clone(), Labels::new())]);
@@ -114,8 +114,8 @@ impl Pods<'_> {
         Ok(pods.into_iter().map(|(_, pod, _)| pod).collect())
     }
 
-    /// The pods of the named sites, each with its labels-to-be, and what could not be found out. One request does for all sites that
-    /// have no selector of their own.
+    /// Lists the pods of the sites in `wanted`. Returns each pod with its desired labels, and any errors. One request
+    /// covers all sites without a custom selector.
     async fn find<'w>(
         &self,
         api: &Api<Pod>,
@@ -126,17 +126,20 @@ impl Pods<'_> {
         for (name, labels) in wanted {
             match self.group.site(name) {
                 Some(site) => selectors.entry(self.selector(site)).or_default().push((site, labels)),
-                None => problems.push(format!("{name} is no site of the group")),
+                None => problems.push(format!("{name} is not a site of the group")),
             }
         }
         let lists = selectors.into_iter().map(|(selector, sites)| async move {
-            (bounded(api.list(&ListParams::default().labels(&selector))).await, sites)
+            (
+                with_request_timeout(api.list(&ListParams::default().labels(&selector))).await,
+                sites,
+            )
         });
         let mut pods = Vec::new();
         for (listed, sites) in join_all(lists).await {
             match listed {
                 Ok(listed) => pods.extend(listed.items.into_iter().filter_map(|pod| {
-                    let (site, labels) = sites.iter().find(|(site, _)| self.is_of(&pod, site))?;
+                    let (site, labels) = sites.iter().find(|(site, _)| self.belongs_to_site(&pod, site))?;
                     Some((site.name.clone(), pod, *labels))
                 })),
                 Err(failure) => {
@@ -148,33 +151,34 @@ impl Pods<'_> {
         (pods, problems)
     }
 
-    /// What finds the site's pods: its own selector, or the one that finds those of all sites without one.
+    /// Returns the site's custom selector, or the selector shared by all sites without one.
     fn selector(&self, site: &SiteSpec) -> String {
         let own = (self.own_selector)(site);
         if !own.is_empty() {
-            return written(own);
+            return format_selector(own);
         }
         format!("{NAME}={},{INSTANCE}={}", self.program, self.group.key.name)
     }
 
-    /// Whether a pod that the site's selector has found is the site's.
-    fn is_of(&self, pod: &Pod, site: &SiteSpec) -> bool {
+    /// Whether a pod matched by the site's selector belongs to that site.
+    fn belongs_to_site(&self, pod: &Pod, site: &SiteSpec) -> bool {
         !(self.own_selector)(site).is_empty() || value(pod, SITE) == Some(site.name.as_str())
     }
 }
 
 impl KnownPods {
-    /// Whether pods of all these sites are known, and were looked for not long ago.
+    /// Whether the cache has a recent, nonempty pod list for every site in `wanted`.
     fn covers(&self, group: &GroupKey, wanted: &BTreeMap<SiteName, Labels>) -> bool {
         let known = self.lock();
         let Some(sites) = known.get(group) else { return false };
         wanted.keys().all(|site| {
             let known = sites.get(site).filter(|known| !known.pods.is_empty());
-            known.is_some_and(|known| known.at.elapsed() < KNOWN_FOR)
+            known.is_some_and(|known| known.at.elapsed() < POD_CACHE_TTL)
         })
     }
 
-    /// The known pods that are to be labelled and for which `urgent` holds, each with its labels-to-be. They count as labelled from now on.
+    /// Returns the cached pods that need a change and satisfy `urgent`, each with its desired labels. The cache treats
+    /// them as labelled from now on.
     fn to_label<'w>(
         &self,
         group: &GroupKey,
@@ -188,14 +192,14 @@ impl KnownPods {
             for pod in &mut known.pods {
                 if differs(pod, labels) && urgent(pod, labels) {
                     found.push((pod.clone(), labels));
-                    write(pod, labels);
+                    set_cached_labels(pod, labels);
                 }
             }
         }
         found
     }
 
-    /// These are the pods of the named sites, and they are labelled as wanted by now.
+    /// Caches the pods of the sites in `wanted`, which now have the desired labels.
     fn keep(&self, group: &GroupKey, wanted: &BTreeMap<SiteName, Labels>, pods: Vec<(SiteName, Pod, &Labels)>) {
         let at = Instant::now();
         let mut known = self.lock();
@@ -207,14 +211,14 @@ impl KnownPods {
             let metadata = pod.metadata;
             let mut pod = Pod::default();
             (pod.metadata.name, pod.metadata.uid, pod.metadata.labels) = (metadata.name, metadata.uid, metadata.labels);
-            write(&mut pod, labels);
+            set_cached_labels(&mut pod, labels);
             if let Some(known) = sites.get_mut(&site) {
                 known.pods.push(pod);
             }
         }
     }
 
-    /// Not all is as wanted, so the next call looks for the pods.
+    /// Drops the group from the cache after an error, so that the next call lists its pods.
     fn forget(&self, group: &GroupKey) {
         self.lock().remove(group);
     }
@@ -224,8 +228,8 @@ impl KnownPods {
     }
 }
 
-/// Changes the labels of a pod as it is known.
-fn write(pod: &mut Pod, labels: &Labels) {
+/// Updates the labels of a cached pod.
+fn set_cached_labels(pod: &mut Pod, labels: &Labels) {
     for (label, value) in labels {
         match value {
             Some(value) => drop(pod.labels_mut().insert((*label).to_owned(), (*value).to_owned())),
@@ -234,8 +238,8 @@ fn write(pod: &mut Pod, labels: &Labels) {
     }
 }
 
-/// A selector as the API server takes it.
-pub(crate) fn written(selector: &BTreeMap<String, String>) -> String {
+/// Formats a label selector for the API server.
+pub(crate) fn format_selector(selector: &BTreeMap<String, String>) -> String {
     let pairs: Vec<String> = selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
     pairs.join(",")
 }
@@ -244,17 +248,19 @@ pub(crate) fn value<'a>(pod: &'a Pod, label: &str) -> Option<&'a str> {
     pod.labels().get(label).map(String::as_str)
 }
 
-/// The answer, or that there is none in time.
-pub(crate) async fn bounded<T>(answer: impl Future<Output = Result<T, kube::Error>>) -> Result<T, Failure> {
+/// Awaits a response for at most [`REQUEST_TIMEOUT`].
+pub(crate) async fn with_request_timeout<T>(
+    answer: impl Future<Output = Result<T, kube::Error>>,
+) -> Result<T, Failure> {
     within(REQUEST_TIMEOUT, answer).await
 }
 
-/// Changes all labels of one pod at once. A pod that is gone needs none.
+/// Sets all labels of one pod in a single patch. Returns `false` if the pod no longer exists.
 async fn label(api: &Api<Pod>, pod: &Pod, labels: &Labels) -> Result<bool, String> {
     let name = pod.name_any();
-    // The uid: a pod that took over the name in between has not been looked at.
+    // The UID precondition protects a new pod that has since taken the same name.
     let patch = json!({ "metadata": { "uid": pod.uid(), "labels": labels } });
-    match bounded(api.patch(&name, &patch_params(), &Patch::Merge(&patch))).await {
+    match with_request_timeout(api.patch(&name, &patch_params(), &Patch::Merge(&patch))).await {
         Ok(_) => Ok(true),
         Err(failure) if failure.is_absent(&name) => Ok(false),
         Err(failure) => Err(format!("pod {name}: {failure}")),
@@ -275,7 +281,8 @@ mod tests {
         serde_json::from_value(json!({ "metadata": { "name": "a", "labels": labels } })).unwrap()
     }
 
-    /// Pods are found by the site's own selector, else by program and group in one request for all, and told apart by site.
+    /// Pods are selected by the site's custom selector, or else by application and group and then matched by site
+    /// label.
     #[tokio::test]
     async fn pods_are_selected_by_site() {
         let group = read(json!({
@@ -302,11 +309,13 @@ mod tests {
             "app.kubernetes.io/name=mysql,app.kubernetes.io/instance=orders"
         );
         assert_eq!(pods.selector(own), "app=db,zone=west");
-        assert!(pods.is_of(&pod(&[(SITE, "iad")]), usual) && !pods.is_of(&pod(&[(SITE, "ord")]), usual));
-        assert!(pods.is_of(&pod(&[]), own), "its own selector decides");
+        assert!(
+            pods.belongs_to_site(&pod(&[(SITE, "iad")]), usual) && !pods.belongs_to_site(&pod(&[(SITE, "ord")]), usual)
+        );
+        assert!(pods.belongs_to_site(&pod(&[]), own), "its own selector decides");
     }
 
-    /// A known pod is labelled without being looked for when it is urgent, and once: what it was given counts as done.
+    /// An urgent cached pod is labelled without a list request, and only once.
     #[test]
     fn known_pods_are_labelled_at_once() {
         let group = GroupKey::new("default", "orders");
@@ -324,7 +333,7 @@ mod tests {
         assert_eq!(to_label(|_, _| true), 0);
     }
 
-    /// Pods need not be looked for while those of every site that counts are known; one site's pods say nothing of another's.
+    /// The cache covers a request only if it has pods for every requested site.
     #[test]
     fn pods_are_known_by_site() {
         let group = GroupKey::new("default", "orders");
@@ -347,7 +356,7 @@ mod tests {
         assert!(!known.covers(&group, &pdx));
     }
 
-    /// Every label counts, and one that is to be gone is as wrong as one that is missing.
+    /// Every label is compared, and a label that should be absent counts as a difference, like a missing one.
     #[test]
     fn every_label_counts() {
         let leads = Labels::from([("role", Some("master")), ("traffic", Some("enabled"))]);

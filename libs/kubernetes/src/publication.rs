@@ -1,4 +1,4 @@
-//! Role labels on pods and the DNS record.
+//! Publishes role labels on pods, and the DNS record.
 
 use std::collections::BTreeMap;
 
@@ -14,17 +14,17 @@ use serde_json::{Value, json};
 
 use crate::CONTROLLER;
 use crate::failure::Failure;
-use crate::pods::{self, KnownPods, Labels, Pod, Pods, bounded};
+use crate::pods::{self, KnownPods, Labels, Pod, Pods, with_request_timeout};
 use crate::requests::post_params;
 use crate::secrets::read_secret;
 
 /// The label that Services select by.
 const ROLE: &str = "shipstream.io/role";
-/// The label that the Service of readers selects by as well.
+/// The additional label that the reader Service selects by.
 const HEALTHY: &str = "shipstream.io/healthy";
-/// Its only value.
+/// The only value of the [`HEALTHY`] label.
 const YES: &str = "yes";
-/// How often writing the DNS record is tried while another program changes it at the same moment.
+/// Maximum number of attempts to write a DNS record that is being modified concurrently.
 const DNS_ATTEMPTS: u32 = 3;
 
 /// Publishes through the API server. Clones share connections.
@@ -35,7 +35,7 @@ pub struct KubernetesPublication {
 }
 
 impl KubernetesPublication {
-    /// A publication on this client.
+    /// Creates the adapter.
     pub fn new(client: Client) -> Self {
         Self {
             client,
@@ -53,8 +53,8 @@ impl Publication for KubernetesPublication {
             program: "mysql",
             own_selector: |site| &site.pod_selector,
         };
-        let labels = labels.iter().map(|(site, labels)| (site.clone(), written(*labels)));
-        let (changed, problems) = pods.label(&labels.collect(), moves_writers).await;
+        let labels = labels.iter().map(|(site, labels)| (site.clone(), to_labels(*labels)));
+        let (changed, problems) = pods.label(&labels.collect(), affects_writers).await;
         if problems.is_empty() {
             Ok(changed)
         } else {
@@ -77,7 +77,7 @@ impl Publication for KubernetesPublication {
         let api: Api<DynamicObject> = Api::namespaced_with(self.client.clone(), &group.key.namespace, &resource);
         let name = format!("{CONTROLLER}-{}", group.key.name);
         for _ in 0..DNS_ATTEMPTS {
-            let live = match bounded(api.get(&name)).await {
+            let live = match with_request_timeout(api.get(&name)).await {
                 Ok(live) => Some(live),
                 Err(failure) if failure.is_absent(&name) => None,
                 Err(failure) => return Err(failed(failure.to_string())),
@@ -88,13 +88,13 @@ impl Publication for KubernetesPublication {
             still().await.map_err(failed)?;
             match write_endpoint(&api, live.as_ref(), &endpoint_object(group, &name, &endpoint)).await {
                 Ok(()) => return Ok(true),
-                // ExternalDNS, which serves the record, writes its status, and that is a new version as well.
+                // ExternalDNS writes the record's status, which also changes the resource version.
                 Err(failure) if failure.is_conflict() => {}
                 Err(failure) => return Err(failed(failure.to_string())),
             }
         }
         Err(failed(format!(
-            "another program changed {name} at each of {DNS_ATTEMPTS} attempts"
+            "{name} was modified concurrently during each of {DNS_ATTEMPTS} attempts"
         )))
     }
 }
@@ -105,25 +105,27 @@ impl DnsKeys for KubernetesPublication {
         read_secret(&self.client, &group.key.namespace, secret, entry)
             .await
             .map_err(|detail| {
-                let what = format!("the key of the DNS record (Secret {secret}, entry {entry})");
+                let what = format!("the TSIG key for the DNS record (Secret {secret}, entry {entry})");
                 error(group, &what, detail)
             })
     }
 }
 
-/// Writes the endpoint over the version that was seen, or makes it where there was none.
+/// Updates the `DNSEndpoint` on condition that it still has the version of `over`, or creates it if `over` is `None`.
 async fn write_endpoint(api: &Api<DynamicObject>, over: Option<&DynamicObject>, object: &Value) -> Result<(), Failure> {
     let Some(over) = over else {
         let object =
             serde_json::from_value(object.clone()).map_err(|error| Failure::from(kube::Error::SerdeError(error)))?;
-        return bounded(api.create(&post_params(), &object)).await.map(drop);
+        return with_request_timeout(api.create(&post_params(), &object))
+            .await
+            .map(drop);
     };
     let mut object = object.clone();
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.insert("resourceVersion".to_owned(), json!(over.resource_version()));
     }
     let params = PatchParams::apply(CONTROLLER).force();
-    bounded(api.patch(&over.name_any(), &params, &Patch::Apply(&object)))
+    with_request_timeout(api.patch(&over.name_any(), &params, &Patch::Apply(&object)))
         .await
         .map(drop)
 }
@@ -154,13 +156,13 @@ pub(crate) fn error(group: &Group, what: &str, detail: String) -> PublicationErr
     }
 }
 
-/// Whether the pod comes behind the Service of writers, or leaves it: applications that write wait for that.
-fn moves_writers(pod: &Pod, wanted: &Labels) -> bool {
+/// Whether the change adds the pod to the writer Service or removes it. Writing applications wait for such changes.
+fn affects_writers(pod: &Pod, wanted: &Labels) -> bool {
     let primary = Some(value(PodRole::Primary));
     (pods::value(pod, ROLE) == primary) != (wanted.get(ROLE).copied().flatten() == primary)
 }
 
-fn written(labels: PodLabels) -> Labels {
+fn to_labels(labels: PodLabels) -> Labels {
     Labels::from([
         (ROLE, Some(value(labels.role))),
         (HEALTHY, labels.readable.then_some(YES)),
@@ -175,7 +177,7 @@ const fn value(role: PodRole) -> &'static str {
     }
 }
 
-/// The endpoint to publish; none when the group has no DNS record.
+/// Returns the endpoint to publish, or `None` if the group has no DNS record.
 fn endpoint(group: &Group, name: &SiteName) -> Result<Option<Value>, String> {
     let Some(dns) = &group.spec.dns else {
         return Ok(None);
@@ -190,7 +192,7 @@ fn endpoint(group: &Group, name: &SiteName) -> Result<Option<Value>, String> {
     })))
 }
 
-/// Whether the live object says what it should, whatever else it says.
+/// Whether the live object has the desired owner and endpoint. Other fields are ignored.
 fn is_published(live: &DynamicObject, group: &Group, endpoint: &Value) -> bool {
     let owned = live
         .owner_references()
@@ -232,7 +234,7 @@ mod tests {
         ])
     }
 
-    /// The record has the type of its address, which is written in its usual form; a site without address has none.
+    /// The record type matches the address, which is written in canonical form. A site without an address is an error.
     #[test]
     fn the_record_follows_the_address() {
         let group = group(sites());

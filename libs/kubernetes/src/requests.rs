@@ -1,4 +1,4 @@
-//! One request, one answer, one deadline; and the requests for groups.
+//! Request timeouts, and the API requests for groups.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use serde_json::Value;
 use crate::CONTROLLER;
 use crate::failure::Failure;
 
-/// The content type of a JSON patch; kube's own type for it is behind a feature that brings a patch library.
+/// The content type of a JSON patch. kube's own type for it requires a feature that adds a dependency.
 const JSON_PATCH: HeaderValue = HeaderValue::from_static("application/json-patch+json");
 const STATUS: &str = "status";
 
 /// A request as kube builds it.
 pub(crate) type Built = Result<http::Request<Vec<u8>>, kube::core::request::Error>;
 
-/// The requests for groups.
+/// The API requests for groups.
 #[derive(Clone)]
 pub(crate) struct GroupRequests {
     pub(crate) client: Client,
@@ -29,7 +29,7 @@ pub(crate) struct GroupRequests {
 }
 
 impl GroupRequests {
-    /// GET, from the API server's quorum read.
+    /// Reads the group with a quorum read.
     pub(crate) async fn get(&self, key: &GroupKey) -> Result<StoredGroup, Failure> {
         // No resourceVersion parameter: the server must answer from storage, not from its watch cache.
         let request = resource(key).get(&key.name, &GetParams::default());
@@ -37,26 +37,26 @@ impl GroupRequests {
         within(self.read_timeout, self.client.request(request)).await
     }
 
-    /// PUT of the status.
+    /// Replaces the status.
     pub(crate) async fn put_status(&self, key: &GroupKey, body: &Value) -> Result<StoredGroup, Failure> {
         let body = body.to_string().into_bytes();
         let request = resource(key).replace_subresource(STATUS, &key.name, &post_params(), body);
         self.write(request).await
     }
 
-    /// Merge patch of the object beside its status.
+    /// Applies a merge patch to the object, excluding its status.
     pub(crate) async fn merge(&self, key: &GroupKey, body: &Value) -> Result<StoredGroup, Failure> {
         let request = resource(key).patch(&key.name, &patch_params(), &Patch::Merge(body));
         self.write(request).await
     }
 
-    /// Merge patch of the status. The server ignores a uid in it.
+    /// Applies a merge patch to the status. The server ignores a UID in the patch.
     pub(crate) async fn merge_status(&self, key: &GroupKey, body: &Value) -> Result<StoredGroup, Failure> {
         let request = resource(key).patch_subresource(STATUS, &key.name, &patch_params(), &Patch::Merge(body));
         self.write(request).await
     }
 
-    /// JSON patch of the status: the only patch of a status for which the server checks a condition on the uid.
+    /// Applies a JSON patch to the status. This is the only kind of status patch that can have a UID precondition.
     pub(crate) async fn patch_status(&self, key: &GroupKey, operations: &Value) -> Result<StoredGroup, Failure> {
         let mut request =
             resource(key).patch_subresource(STATUS, &key.name, &patch_params(), &Patch::Merge(operations));
@@ -72,7 +72,7 @@ impl GroupRequests {
     }
 }
 
-/// The answer, or that there is none in time.
+/// Awaits a response for at most `limit`.
 pub(crate) async fn within<T>(
     limit: Duration,
     answer: impl Future<Output = Result<T, kube::Error>>,
@@ -83,13 +83,13 @@ pub(crate) async fn within<T>(
     }
 }
 
-/// Asks the server to give up when we do, so that a late commit is unlikely.
+/// Sets the server-side timeout to the client's, so that a write is unlikely to commit after the client has timed out.
 pub(crate) fn with_timeout(request: Built, limit: Duration) -> Result<http::Request<Vec<u8>>, Failure> {
     let mut request = request.map_err(kube::Error::BuildRequest)?;
     let uri = request.uri().to_string();
     let separator = if uri.contains('?') { '&' } else { '?' };
-    if let Ok(bounded) = format!("{uri}{separator}timeout={}ms", limit.as_millis()).parse() {
-        *request.uri_mut() = bounded;
+    if let Ok(timed_uri) = format!("{uri}{separator}timeout={}ms", limit.as_millis()).parse() {
+        *request.uri_mut() = timed_uri;
     }
     Ok(request)
 }
@@ -98,7 +98,7 @@ fn resource(key: &GroupKey) -> Request {
     Request::new(MysqlFailoverGroup::url_path(&(), Some(&key.namespace)))
 }
 
-/// Of a patch in the name of the controllers.
+/// Returns patch parameters with the controllers' field manager.
 pub(crate) fn patch_params() -> PatchParams {
     PatchParams {
         field_manager: Some(CONTROLLER.to_owned()),
@@ -106,7 +106,7 @@ pub(crate) fn patch_params() -> PatchParams {
     }
 }
 
-/// Of a new or a whole object in the name of the controllers.
+/// Returns create and replace parameters with the controllers' field manager.
 pub(crate) fn post_params() -> PostParams {
     PostParams {
         field_manager: Some(CONTROLLER.to_owned()),

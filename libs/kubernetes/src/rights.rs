@@ -1,17 +1,17 @@
-//! What this process may do at the API server, as the API server says it (report B62).
+//! Checks this process's RBAC permissions with the API server (report B62).
 
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec};
 use kube::Client;
 use kube::api::{Api, PostParams};
 
-/// One right: a verb on a resource.
+/// An RBAC permission: a verb on a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Right {
     /// `get`, `patch`, …
     pub verb: &'static str,
     /// The API group; empty for the core group.
     pub group: &'static str,
-    /// The resource in the plural.
+    /// The plural resource name.
     pub resource: &'static str,
     /// The subresource; empty for none.
     pub subresource: &'static str,
@@ -28,11 +28,12 @@ impl std::fmt::Display for Right {
     }
 }
 
-/// Whether this process has the right in a namespace (SelfSubjectAccessReview), on every object or on the one of this name.
+/// Checks with a `SelfSubjectAccessReview` whether this process has the permission in `namespace`, on all objects or on
+/// the object called `name`.
 ///
 /// # Errors
-/// When the API server does not answer.
-pub async fn has_right(
+/// Fails if the request to the API server fails.
+pub async fn has_rbac_permission(
     client: &Client,
     namespace: &str,
     right: &Right,

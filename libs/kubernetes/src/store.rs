@@ -1,4 +1,4 @@
-//! The group's record on a real API server.
+//! Stores groups in the Kubernetes API server.
 
 use std::time::Duration;
 
@@ -16,20 +16,20 @@ use crate::holds;
 use crate::lease::KubernetesLeases;
 use crate::requests::GroupRequests;
 
-/// How often an observation is tried against an object that changes at the same moment.
+/// Maximum number of attempts to write an observation to an object that is being modified concurrently.
 const SITES_ATTEMPTS: usize = 3;
 
-/// How long a request for a write lease may take: a server that is opened under it is opened within a second.
+/// Timeout for a write lease request. A server that is made writable under the lease must be so within a second.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How the store behaves.
+/// Options for [`KubernetesStore`].
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
-    /// How long a read may take.
+    /// Timeout for a read.
     pub read_timeout: Duration,
-    /// How long a write may take before its result is unknown.
+    /// Timeout for a write, after which its outcome is unknown.
     pub write_timeout: Duration,
-    /// What reports Events, beside the controller's name: the pod or the process.
+    /// The `reportingInstance` of Events: the pod or process name.
     pub instance: String,
 }
 
@@ -43,7 +43,7 @@ impl Default for StoreOptions {
     }
 }
 
-/// Reads and writes groups. Clones share connections and the queue of Events.
+/// Reads and writes groups. Clones share connections and the Event queue.
 #[derive(Clone)]
 pub struct KubernetesStore {
     requests: GroupRequests,
@@ -52,7 +52,7 @@ pub struct KubernetesStore {
 }
 
 impl KubernetesStore {
-    /// A store on this client. It starts one task for Events, so it needs a running tokio runtime.
+    /// Creates the store. Spawns a task that sends Events, so it requires a running Tokio runtime.
     pub fn new(client: Client, clock: impl Clock, options: StoreOptions) -> Self {
         Self {
             leases: KubernetesLeases::new(client.clone(), clock.clone(), LEASE_TIMEOUT.min(options.write_timeout)),
@@ -65,28 +65,29 @@ impl KubernetesStore {
         }
     }
 
-    /// Waits until the Events emitted so far have been sent or given up, for so long at most; for an orderly end of the
-    /// process. Returns whether none is left.
+    /// Waits up to `within` until all Events emitted so far have been sent or dropped, for a graceful shutdown. Returns
+    /// whether the queue was drained.
     pub async fn flush_events(&self, within: Duration) -> bool {
         tokio::time::timeout(within, self.events.flush()).await.is_ok()
     }
 
-    /// Writes the answer to a dry run. Conditioned on the uid only, like an observation: it never touches the run (X-DRY-01).
+    /// Writes the result of a dry run. Like an observation, the write is conditional only on the UID, because it never
+    /// touches the run (X-DRY-01).
     ///
     /// # Errors
-    /// When it was not written, or it is not known whether it was.
+    /// Fails if the write was rejected or its outcome is unknown.
     pub async fn write_dry_run(&self, key: &GroupKey, uid: &ObjectUid, answer: &DryRun) -> Result<(), StoreError> {
         let operations = json!([
             { "op": "test", "path": "/metadata/uid", "value": uid },
             { "op": "add", "path": "/status/plannedFailoverDryRun", "value": answer },
         ]);
         let answered = self.requests.patch_status(key, &operations).await;
-        answered.map(drop).map_err(|failure| failure.of_group(key, ""))
+        answered.map(drop).map_err(|failure| failure.into_store_error(key, ""))
     }
 
-    /// Makes the first status of a group that has none: a JSON patch has nothing to add to. The version that was read
-    /// stands for the uid: no other object ever has it.
-    async fn first_status(&self, group: &Group, status: &Value) -> Result<(), StoreError> {
+    /// Creates the status of a group that has none, which a JSON patch cannot add to. The resource version also serves
+    /// as the UID precondition, because no other object ever has the same version.
+    async fn create_status(&self, group: &Group, status: &Value) -> Result<(), StoreError> {
         let body = json!({
             "metadata": { "resourceVersion": group.resource_version },
             "status": status,
@@ -94,11 +95,11 @@ impl KubernetesStore {
         let answer = self.requests.merge_status(&group.key, &body).await;
         answer
             .map(drop)
-            .map_err(|failure| failure.of_group(&group.key, group.resource_version.as_str()))
+            .map_err(|failure| failure.into_store_error(&group.key, group.resource_version.as_str()))
     }
 
-    /// Patches an observation into the status, or makes the first status of it.
-    async fn observe(
+    /// Patches an observation into the status, or creates the status from `first` if there is none.
+    async fn write_observation(
         &self,
         key: &GroupKey,
         uid: &ObjectUid,
@@ -108,33 +109,33 @@ impl KubernetesStore {
         for _ in 0..SITES_ATTEMPTS {
             let refused = match self.requests.patch_status(key, operations).await {
                 Ok(_) => return Ok(()),
-                Err(failure) => failure.of_group(key, ""),
+                Err(failure) => failure.into_store_error(key, ""),
             };
             let StoreError::Refused { code: 422, .. } = refused else {
                 return Err(refused);
             };
-            // A failed test of the uid and a status that does not exist yet give the same answer; the object tells.
+            // A failed UID test and a missing status both return 422. Read the object to find out which applies.
             let object = self
                 .requests
                 .get(key)
                 .await
-                .map_err(|failure| failure.of_group(key, ""))?;
+                .map_err(|failure| failure.into_store_error(key, ""))?;
             let has_status = object.status.is_some();
-            let group = group_of(key, object)?;
+            let group = parse_group(key, object)?;
             if group.uid != *uid {
                 return Err(conflict(&group));
             }
             if has_status {
                 return Err(refused);
             }
-            match self.first_status(&group, first).await {
+            match self.create_status(&group, first).await {
                 Err(StoreError::Conflict { .. }) => {}
                 result => return result,
             }
         }
         Err(StoreError::Ambiguous {
             group: key.to_string(),
-            detail: format!("{SITES_ATTEMPTS} attempts met another writer"),
+            detail: format!("{SITES_ATTEMPTS} attempts conflicted with another writer"),
         })
     }
 }
@@ -169,14 +170,14 @@ impl GroupStore for KubernetesStore {
             .requests
             .get(key)
             .await
-            .map_err(|failure| failure.of_group(key, ""))?;
-        group_of(key, object)
+            .map_err(|failure| failure.into_store_error(key, ""))?;
+        parse_group(key, object)
     }
 
     async fn deployment_holds(&self, group: &Group) -> Result<Vec<DeploymentHold>, StoreError> {
         let holds = holds::list(&self.requests.client, &group.key, self.requests.read_timeout)
             .await
-            .map_err(|failure| failure.of_group(&group.key, ""))?;
+            .map_err(|failure| failure.into_store_error(&group.key, ""))?;
         Ok(holds
             .into_iter()
             .filter(|hold| hold.is_about(&group.key, &group.uid))
@@ -188,7 +189,7 @@ impl GroupStore for KubernetesStore {
         if status.planned_failover.is_some() && status.legacy_run.is_some() {
             return Err(malformed(
                 key,
-                "status.plannedFailover holds a block that is no record of ours; it must be ended before a new run takes its place",
+                "status.plannedFailover holds a record in an unrecognized format; that run must be finished before a new run replaces it",
             ));
         }
         let wanted = status_value(status).map_err(|error| malformed(key, error))?;
@@ -207,16 +208,16 @@ impl GroupStore for KubernetesStore {
             .requests
             .put_status(key, &body)
             .await
-            .map_err(|failure| failure.of_group(key, group.resource_version.as_str()))?;
+            .map_err(|failure| failure.into_store_error(key, group.resource_version.as_str()))?;
         let stored = committed.status.clone();
-        let committed = group_of(key, committed);
+        let committed = parse_group(key, committed);
         if committed.as_ref().is_ok_and(|committed| committed.status == *status) {
             return committed;
         }
-        match missing(&wanted, &json!(stored)) {
+        match find_dropped_path(&wanted, &json!(stored)) {
             Some(path) => Err(malformed(
                 key,
-                format!("status{path} was dropped by the API server; apply the definition in k8s/crds of this version"),
+                format!("status{path} was dropped by the API server; apply this version's CRD from k8s/crds"),
             )),
             None => committed,
         }
@@ -234,14 +235,14 @@ impl GroupStore for KubernetesStore {
             .requests
             .merge(&group.key, &body)
             .await
-            .map_err(|failure| failure.of_group(&group.key, group.resource_version.as_str()))?;
-        group_of(&group.key, committed)
+            .map_err(|failure| failure.into_store_error(&group.key, group.resource_version.as_str()))?;
+        parse_group(&group.key, committed)
     }
 
     async fn write_sites(&self, key: &GroupKey, uid: &ObjectUid, update: &SitesUpdate) -> Result<(), StoreError> {
         let operations = sites_patch(uid, update);
         let first = json!({ "activeSite": update.active_site, "sites": update.sites });
-        self.observe(key, uid, &operations, &first).await
+        self.write_observation(key, uid, &operations, &first).await
     }
 
     async fn write_dragonfly(
@@ -255,7 +256,7 @@ impl GroupStore for KubernetesStore {
             { "op": "add", "path": "/status/dragonfly", "value": dragonfly },
         ]);
         let first = json!({ "dragonfly": dragonfly });
-        self.observe(key, uid, &operations, &first).await
+        self.write_observation(key, uid, &operations, &first).await
     }
 
     async fn emit(&self, group: &Group, reason: EventReason, message: &str) {
@@ -263,7 +264,7 @@ impl GroupStore for KubernetesStore {
     }
 }
 
-/// Sets both fields whatever was there: `add` replaces, and `remove` needs something to remove.
+/// Sets both fields regardless of their current state: `add` replaces an existing value, and `remove` requires one.
 fn sites_patch(uid: &ObjectUid, update: &SitesUpdate) -> Value {
     let mut operations = vec![
         json!({ "op": "test", "path": "/metadata/uid", "value": uid }),
@@ -276,7 +277,7 @@ fn sites_patch(uid: &ObjectUid, update: &SitesUpdate) -> Value {
     Value::Array(operations)
 }
 
-fn group_of(key: &GroupKey, object: StoredGroup) -> Result<Group, StoreError> {
+fn parse_group(key: &GroupKey, object: StoredGroup) -> Result<Group, StoreError> {
     object.read().map_err(|error: ReadError| malformed(key, error))
 }
 
@@ -294,21 +295,21 @@ fn conflict(group: &Group) -> StoreError {
     }
 }
 
-/// The path of the first part of `wanted` that `stored` does not have as it was sent.
-fn missing(wanted: &Value, stored: &Value) -> Option<String> {
+/// Returns the path of the first part of `wanted` that is missing or different in `stored`.
+fn find_dropped_path(wanted: &Value, stored: &Value) -> Option<String> {
     match (wanted, stored) {
         (Value::Object(wanted), Value::Object(stored)) => wanted.iter().find_map(|(name, value)| {
             let below = match stored.get(name) {
-                Some(found) => missing(value, found)?,
+                Some(found) => find_dropped_path(value, found)?,
                 None => String::new(),
             };
             Some(format!(".{name}{below}"))
         }),
         (Value::Array(wanted), Value::Array(stored)) if wanted.len() == stored.len() => {
             let mut pairs = wanted.iter().zip(stored).enumerate();
-            pairs.find_map(|(index, (value, found))| Some(format!("[{index}]{}", missing(value, found)?)))
+            pairs.find_map(|(index, (value, found))| Some(format!("[{index}]{}", find_dropped_path(value, found)?)))
         }
-        // An empty status may be left out altogether.
+        // The server may omit an empty status.
         (Value::Object(wanted), Value::Null) if wanted.is_empty() => None,
         (wanted, stored) => (wanted != stored).then(String::new),
     }
@@ -318,7 +319,7 @@ fn missing(wanted: &Value, stored: &Value) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// A field that the API server dropped or changed is found, however deep; additions of the server are not minded.
+    /// A field that the API server dropped or changed is found at any depth. Fields that the server added are ignored.
     #[test]
     fn dropped_fields_are_found() {
         let wanted = json!({ "a": { "b": [1, { "c": "x" }] }, "d": {} });
@@ -334,12 +335,12 @@ mod tests {
             (Value::Null, Some("")),
         ];
         for (stored, path) in cases {
-            assert_eq!(missing(&wanted, &stored).as_deref(), path, "{stored}");
+            assert_eq!(find_dropped_path(&wanted, &stored).as_deref(), path, "{stored}");
         }
-        assert_eq!(missing(&json!({}), &Value::Null), None);
+        assert_eq!(find_dropped_path(&json!({}), &Value::Null), None);
     }
 
-    /// An observation without an active site removes it, and every observation is conditioned on the uid.
+    /// An observation without an active site removes the field, and every observation is conditional on the UID.
     #[test]
     fn observations_are_conditioned_on_the_uid() {
         let mut update = SitesUpdate {

@@ -1,13 +1,14 @@
-//! The taint that keeps applications off the nodes of sites which are not the primary.
+//! Manages the taint that keeps applications off the nodes of non-primary sites.
 //!
 //! ```text
-//! nodes that sites select ──┬► what is each to have? ─► off where it must go, then on where it must come
-//! nodes that bear our mark ─┘
+//! nodes selected by sites ──┬► compute the desired taints ─► remove taints, then add taints
+//! nodes with our label ─────┘
 //! ```
 //!
-//! An annotation names the groups whose taint a node has, and a label finds such nodes: so the taint of a group that is gone, or of a site
-//! that selects other nodes now, is found and taken off by whichever process comes next, and no group needs a finalizer. Every write is
-//! conditioned on the version of the node that was read, since it replaces a list that others write to as well.
+//! An annotation lists the groups that have tainted a node, and a label makes such nodes selectable. Any later process
+//! can therefore find and remove the taint of a deleted group, or of a site whose selector has changed, so groups need
+//! no finalizer. Every write is conditional on the node's resource version, because it replaces a list that other
+//! controllers also modify.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,21 +21,22 @@ use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
-use crate::pods::{bounded, written};
+use crate::pods::{format_selector, with_request_timeout};
 use crate::requests::patch_params;
 
-/// What the key of a group's taint begins with.
-const KEY: &str = "shipstream.io/db-readonly-";
+/// Prefix of a group's taint key.
+const KEY_PREFIX: &str = "shipstream.io/db-readonly-";
 const VALUE: &str = "true";
 const EFFECT: &str = "NoExecute";
-/// The label of nodes with a taint of ours, and the annotation that says whose it is: `{"<namespace>/<group>": "<site>"}`.
+/// Key of both the label on nodes tainted by Bloodraven and the annotation that lists the owners:
+/// `{"<namespace>/<group>": "<site>"}`.
 const MARK: &str = "bloodraven.shipstream.io/db-readonly";
-/// The only value of that label.
+/// The only value of the [`MARK`] label.
 const MARKED: &str = "true";
-/// How often a node is read again that another program changes in the same moment.
-const ATTEMPTS: usize = 5;
+/// Maximum number of attempts to patch a node that is being modified concurrently.
+const MAX_ATTEMPTS: usize = 5;
 
-/// The groups whose taint a node has, and for which site.
+/// The groups that have tainted a node, each with the site that selects the node.
 type Owners = BTreeMap<String, SiteName>;
 
 /// Taints nodes. Clones share connections.
@@ -49,56 +51,56 @@ struct Selected {
     sites: Vec<SiteName>,
 }
 
-/// What a node is to have.
+/// The desired state of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct DesiredTaint {
-    /// Whether it is to have the taint.
+    /// Whether the node should have the taint.
     tainted: bool,
-    /// The site that selects it, when one does.
+    /// The site that selects the node, if any.
     site: Option<SiteName>,
 }
 
 impl DesiredTaint {
-    /// No taint, and no site to name.
-    const FREE: Self = Self {
+    /// Untainted, and selected by no site.
+    const UNTAINTED: Self = Self {
         tainted: false,
         site: None,
     };
 }
 
 impl KubernetesTaints {
-    /// On this client.
+    /// Creates the adapter.
     pub const fn new(client: Client) -> Self {
         Self { client }
     }
 
-    /// As the server has them: a taint may have fields that are not known here.
+    /// Nodes are handled as untyped objects, to preserve taint fields that this client does not know.
     fn nodes(&self) -> Api<DynamicObject> {
         Api::all_with(self.client.clone(), &ApiResource::erase::<Node>(&()))
     }
 
     async fn list(&self, params: &ListParams) -> Result<Vec<DynamicObject>, Failure> {
-        Ok(bounded(self.nodes().list(params)).await?.items)
+        Ok(with_request_timeout(self.nodes().list(params)).await?.items)
     }
 
-    /// The nodes with a taint of ours, whichever group's.
-    async fn marked(&self) -> Result<Vec<DynamicObject>, Failure> {
+    /// Lists the nodes tainted for any group.
+    async fn list_marked(&self) -> Result<Vec<DynamicObject>, Failure> {
         self.list(&ListParams::default().labels(&format!("{MARK}={MARKED}")))
             .await
     }
 
-    /// The nodes that a site of the group selects, or that have its taint.
-    async fn concerned(&self, group: &Group) -> Result<Vec<Selected>, Failure> {
+    /// Lists the nodes that a site of the group selects or that have the group's taint.
+    async fn list_affected(&self, group: &Group) -> Result<Vec<Selected>, Failure> {
         let mut found: BTreeMap<String, Selected> = BTreeMap::new();
         let own = group.key.to_string();
-        for node in self.marked().await? {
+        for node in self.list_marked().await? {
             if owners(&node).contains_key(&own) {
                 let sites = Vec::new();
                 found.insert(node.name_any(), Selected { node, sites });
             }
         }
         for site in group.spec.sites.iter().filter(|site| site.has_tainted_nodes()) {
-            let selector = ListParams::default().labels(&written(&site.taint_node_selector));
+            let selector = ListParams::default().labels(&format_selector(&site.taint_node_selector));
             for node in self.list(&selector).await? {
                 let sites = Vec::new();
                 let selected = found.entry(node.name_any()).or_insert(Selected { node, sites });
@@ -108,13 +110,15 @@ impl KubernetesTaints {
         Ok(found.into_values().collect())
     }
 
-    /// Makes the nodes as wanted: those that are to be free of the taint first, so that applications that have to leave find a node.
-    async fn make(&self, group: &GroupKey, wishes: Vec<(DynamicObject, DesiredTaint)>) -> TaintOutcome {
-        let (off, on): (Vec<_>, Vec<_>) = wishes.into_iter().partition(|(_, wish)| !wish.tainted);
+    /// Applies the desired taints. Removals come first, so that evicted applications have a node to move to.
+    async fn apply_taints(&self, group: &GroupKey, targets: Vec<(DynamicObject, DesiredTaint)>) -> TaintOutcome {
+        let (removals, additions): (Vec<_>, Vec<_>) = targets.into_iter().partition(|(_, desired)| !desired.tainted);
         let mut outcome = TaintOutcome::default();
         let mut problems = Vec::new();
-        for turn in [off, on] {
-            let changes = turn.into_iter().map(|(node, wish)| self.change(group, node, wish));
+        for batch in [removals, additions] {
+            let changes = batch
+                .into_iter()
+                .map(|(node, desired)| self.change(group, node, desired));
             for result in join_all(changes).await {
                 match result {
                     Ok(change) => outcome.changes.extend(change),
@@ -128,70 +132,72 @@ impl KubernetesTaints {
         outcome
     }
 
-    /// Makes one node as wanted. One that is gone wants nothing.
+    /// Applies the desired taint to one node. A deleted node needs no change.
     async fn change(
         &self,
         group: &GroupKey,
         mut node: DynamicObject,
-        wish: DesiredTaint,
+        desired: DesiredTaint,
     ) -> Result<Option<TaintChange>, String> {
         let name = node.name_any();
-        for _ in 0..ATTEMPTS {
-            let Some((patch, change)) = patch(group, &node, &wish) else {
+        for _ in 0..MAX_ATTEMPTS {
+            let Some((patch, change)) = patch(group, &node, &desired) else {
                 return Ok(None);
             };
-            match bounded(self.nodes().patch(&name, &patch_params(), &Patch::Merge(&patch))).await {
+            match with_request_timeout(self.nodes().patch(&name, &patch_params(), &Patch::Merge(&patch))).await {
                 Ok(_) => return Ok(change),
                 Err(failure) if failure.is_absent(&name) => return Ok(None),
                 Err(failure) if failure.is_conflict() => {}
-                Err(failure) => return Err(format!("node {name}: {}", explained(&failure))),
+                Err(failure) => return Err(format!("node {name}: {}", explain_failure(&failure))),
             }
             let same = ListParams::default().fields(&format!("metadata.name={name}"));
             match self.list(&same).await.map(|mut nodes| nodes.pop()) {
                 Ok(Some(latest)) => node = latest,
                 Ok(None) => return Ok(None),
-                Err(failure) => return Err(format!("node {name}: {}", explained(&failure))),
+                Err(failure) => return Err(format!("node {name}: {}", explain_failure(&failure))),
             }
         }
-        Err(format!("node {name} was changed by others {ATTEMPTS} times in a row"))
+        Err(format!(
+            "node {name} was modified concurrently {MAX_ATTEMPTS} times in a row"
+        ))
     }
 }
 
 impl NodeTaints for KubernetesTaints {
     async fn set_taints(&self, group: &Group, sites: Option<&BTreeMap<SiteName, bool>>) -> TaintOutcome {
-        match self.concerned(group).await {
+        match self.list_affected(group).await {
             Ok(nodes) => {
-                let wish = |selected: Selected| Some((selected.node, wanted(&selected.sites, sites)?));
-                self.make(&group.key, nodes.into_iter().filter_map(wish).collect())
+                let desired = |selected: Selected| Some((selected.node, desired_taint(&selected.sites, sites)?));
+                self.apply_taints(&group.key, nodes.into_iter().filter_map(desired).collect())
                     .await
             }
             Err(failure) => TaintOutcome {
                 changes: Vec::new(),
-                problem: Some(error(&group.key, explained(&failure))),
+                problem: Some(error(&group.key, explain_failure(&failure))),
             },
         }
     }
 
     async fn clear_taints(&self, group: &GroupKey) -> TaintOutcome {
         let own = group.to_string();
-        match self.marked().await {
+        match self.list_marked().await {
             Ok(nodes) => {
                 let tainted = nodes.into_iter().filter(|node| owners(node).contains_key(&own));
-                self.make(group, tainted.map(|node| (node, DesiredTaint::FREE)).collect())
+                self.apply_taints(group, tainted.map(|node| (node, DesiredTaint::UNTAINTED)).collect())
                     .await
             }
             Err(failure) => TaintOutcome {
                 changes: Vec::new(),
-                problem: Some(error(group, explained(&failure))),
+                problem: Some(error(group, explain_failure(&failure))),
             },
         }
     }
 
     async fn tainting_groups(&self) -> Result<BTreeSet<GroupKey>, PublicationError> {
-        let nodes = self.marked().await.map_err(|failure| PublicationError {
-            what: "the taints of nodes".to_owned(),
+        let nodes = self.list_marked().await.map_err(|failure| PublicationError {
+            what: "the node taints".to_owned(),
             group: "all groups".to_owned(),
-            detail: explained(&failure),
+            detail: explain_failure(&failure),
         })?;
         let keys = nodes.iter().flat_map(|node| owners(node).into_keys());
         Ok(keys
@@ -203,11 +209,11 @@ impl NodeTaints for KubernetesTaints {
     }
 }
 
-/// What a node is to have that these sites select; absent when it stays as it is. A node that no site selects any more is set free, and
-/// so is one that the primary selects too.
-fn wanted(selecting: &[SiteName], sites: Option<&BTreeMap<SiteName, bool>>) -> Option<DesiredTaint> {
+/// Returns the desired state of a node that the `selecting` sites select, or `None` to leave it unchanged. The taint is
+/// removed from a node that no site selects, and from one that the primary also selects.
+fn desired_taint(selecting: &[SiteName], sites: Option<&BTreeMap<SiteName, bool>>) -> Option<DesiredTaint> {
     let Some(site) = selecting.first() else {
-        return Some(DesiredTaint::FREE);
+        return Some(DesiredTaint::UNTAINTED);
     };
     let sites = sites?;
     Some(DesiredTaint {
@@ -216,27 +222,27 @@ fn wanted(selecting: &[SiteName], sites: Option<&BTreeMap<SiteName, bool>>) -> O
     })
 }
 
-/// The write that makes a node as wanted, and what it does to the taint; absent when the node is so already.
-fn patch(group: &GroupKey, node: &DynamicObject, wish: &DesiredTaint) -> Option<(Value, Option<TaintChange>)> {
+/// Returns the patch for a node and its effect on the taint, or `None` if the node is already in the desired state.
+fn patch(group: &GroupKey, node: &DynamicObject, desired: &DesiredTaint) -> Option<(Value, Option<TaintChange>)> {
     let before = owners(node);
     let mut after = before.clone();
     let own = group.to_string();
     let recorded = after.remove(&own);
-    let site = match (wish.tainted, &wish.site) {
+    let site = match (desired.tainted, &desired.site) {
         (true, Some(site)) => {
             after.insert(own, site.clone());
             Some(site.clone())
         }
         (true | false, site) => recorded.or_else(|| site.clone()),
     };
-    let key = format!("{KEY}{}", group.name);
+    let key = format!("{KEY_PREFIX}{}", group.name);
     let text = |taint: &Value, field: &str| taint.get(field).and_then(Value::as_str).map(str::to_owned);
     let is_ours =
         |taint: &Value| text(taint, "key").as_ref() == Some(&key) && text(taint, "effect").as_deref() == Some(EFFECT);
     let taints = node.data.pointer("/spec/taints").and_then(Value::as_array);
     let mut taints = taints.cloned().unwrap_or_default();
     let has = taints.iter().any(is_ours);
-    // A group of the same name in another namespace has the same key; the taint stays for as long as one of them wants it.
+    // A group of the same name in another namespace uses the same key. The taint stays while any of them needs it.
     let is_wanted = after
         .keys()
         .any(|owner| owner.split_once('/').is_some_and(|(_, name)| name == group.name));
@@ -278,9 +284,9 @@ fn owners(node: &DynamicObject) -> Owners {
         .unwrap_or_default()
 }
 
-fn explained(failure: &Failure) -> String {
+fn explain_failure(failure: &Failure) -> String {
     if failure.is_forbidden() {
-        format!("{failure}; taintNodeSelector needs the rights of k8s/optional/node-taints.yaml")
+        format!("{failure}; taintNodeSelector needs the RBAC permissions in k8s/optional/node-taints.yaml")
     } else {
         failure.to_string()
     }
@@ -288,7 +294,7 @@ fn explained(failure: &Failure) -> String {
 
 fn error(group: &GroupKey, detail: String) -> PublicationError {
     PublicationError {
-        what: "the taints of nodes".to_owned(),
+        what: "the node taints".to_owned(),
         group: group.to_string(),
         detail,
     }
@@ -298,15 +304,15 @@ fn error(group: &GroupKey, detail: String) -> PublicationError {
 mod tests {
     use super::*;
 
-    /// A node follows the sites that select it: tainted when none of them is the primary, free when no site selects it any more, and
-    /// left alone while it is not known which site is the primary.
+    /// A node is tainted if none of its sites is the primary, untainted if no site selects it, and unchanged while the
+    /// primary is unknown.
     #[test]
     fn a_node_follows_its_sites() {
         let sites: BTreeMap<SiteName, bool> =
             [("iad".into(), false), ("pdx".into(), true), ("ord".into(), true)].into();
         let of = |selecting: &[&str], sites: Option<&BTreeMap<SiteName, bool>>| {
             let selecting: Vec<SiteName> = selecting.iter().map(|site| SiteName::new(*site)).collect();
-            wanted(&selecting, sites).map(|wish| wish.tainted)
+            desired_taint(&selecting, sites).map(|desired| desired.tainted)
         };
         assert_eq!(of(&["pdx"], Some(&sites)), Some(true));
         assert_eq!(of(&["pdx", "ord"], Some(&sites)), Some(true));

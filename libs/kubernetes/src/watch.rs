@@ -1,4 +1,5 @@
-//! Hints that a group changed. A watch may lag, repeat and skip; the caller reads the group again before it decides.
+//! Change notifications for groups. A watch can lag, repeat and skip events, so callers read the group again before
+//! acting.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,45 +13,45 @@ use kube::runtime::utils::Backoff;
 use kube::runtime::watcher::{self, watcher};
 use kube::{Api, Client};
 
-/// How long one watch lasts on the server, in seconds. A connection that broke without an error is noticed a little later.
-pub(crate) const WATCH_SECONDS: u32 = 30;
-/// The pause after a failure.
-const PAUSE: Duration = Duration::from_secs(1);
+/// Server-side timeout of one watch, in seconds. A connection that broke silently is detected shortly after this time.
+pub(crate) const WATCH_TIMEOUT_SECONDS: u32 = 30;
+/// Delay before retrying a failed watch.
+const WATCH_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What was seen of a group.
+/// A notification from the group watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupEvent {
-    /// It exists and was made or changed, or was listed again.
+    /// The group was created, changed or listed again.
     Applied(Box<Group>),
-    /// It is gone, or was replaced by another object of the same name.
+    /// The group was deleted, or replaced by another object of the same name.
     Deleted {
-        /// Its name.
+        /// The group's namespace and name.
         key: GroupKey,
-        /// The object that is gone.
+        /// The UID of the deleted object.
         uid: ObjectUid,
     },
-    /// It exists and cannot be read.
+    /// The group exists but cannot be parsed.
     Unreadable {
-        /// Its name.
+        /// The group's namespace and name.
         key: GroupKey,
-        /// The field and what is wrong with it.
+        /// The invalid field and the error.
         problem: String,
     },
-    /// All that exist have been told, which may be none.
+    /// All existing groups, if any, have been reported.
     Listed,
 }
 
-/// Watches the groups of a namespace, or of all. The stream never ends: it lists again after every failure, 410 Gone
-/// included, and then tells of groups that vanished in between too.
+/// Watches the groups in one namespace or in all. The stream never ends: after any failure, including 410 Gone, it
+/// lists the groups again and reports those that were deleted in the meantime.
 pub fn watch_groups(client: Client, namespace: Option<&str>) -> BoxStream<'static, GroupEvent> {
     let api: Api<StoredGroup> = match namespace {
         Some(namespace) => Api::namespaced(client, namespace),
         None => Api::all(client),
     };
-    let config = watcher::Config::default().timeout(WATCH_SECONDS);
+    let config = watcher::Config::default().timeout(WATCH_TIMEOUT_SECONDS);
     watcher(api, config)
-        .backoff(Pause)
-        .scan(Known::default(), |known, event| {
+        .backoff(ConstantBackoff)
+        .scan(KnownGroups::default(), |known, event| {
             let events = match event {
                 Ok(event) => known.events(event),
                 Err(error) => {
@@ -64,38 +65,38 @@ pub fn watch_groups(client: Client, namespace: Option<&str>) -> BoxStream<'stati
         .boxed()
 }
 
-/// Always the same pause: listing is cheap, and a request must not wait longer than the outage that delayed it.
-pub(crate) struct Pause;
+/// A constant backoff. Listing is cheap, and an outage must not delay a request for longer than the outage lasts.
+pub(crate) struct ConstantBackoff;
 
-impl Iterator for Pause {
+impl Iterator for ConstantBackoff {
     type Item = Duration;
 
     fn next(&mut self) -> Option<Duration> {
-        Some(PAUSE)
+        Some(WATCH_RETRY_DELAY)
     }
 }
 
-impl Backoff for Pause {
+impl Backoff for ConstantBackoff {
     fn reset(&mut self) {}
 }
 
-/// Which objects exist as far as the watch has told.
+/// The objects that exist according to the watch.
 #[derive(Default)]
-struct Known {
+struct KnownGroups {
     current: BTreeMap<GroupKey, ObjectUid>,
-    /// What a listing in progress has shown; an object that it does not show is gone.
+    /// The objects returned so far by a list in progress. Objects missing from the completed list have been deleted.
     listed: Option<BTreeMap<GroupKey, ObjectUid>>,
 }
 
-impl Known {
+impl KnownGroups {
     fn events(&mut self, event: watcher::Event<StoredGroup>) -> Vec<GroupEvent> {
         match event {
             watcher::Event::Init => {
                 self.listed = Some(BTreeMap::new());
                 Vec::new()
             }
-            watcher::Event::InitApply(object) | watcher::Event::Apply(object) => self.seen(object),
-            watcher::Event::InitDone => self.listing_done(),
+            watcher::Event::InitApply(object) | watcher::Event::Apply(object) => self.record_applied(object),
+            watcher::Event::InitDone => self.finish_listing(),
             watcher::Event::Delete(object) => {
                 let (key, uid) = identity(&object);
                 self.current.remove(&key);
@@ -104,7 +105,7 @@ impl Known {
         }
     }
 
-    fn seen(&mut self, object: StoredGroup) -> Vec<GroupEvent> {
+    fn record_applied(&mut self, object: StoredGroup) -> Vec<GroupEvent> {
         let (key, uid) = identity(&object);
         let mut events = Vec::new();
         if let Some(listed) = &mut self.listed {
@@ -128,7 +129,7 @@ impl Known {
         events
     }
 
-    fn listing_done(&mut self) -> Vec<GroupEvent> {
+    fn finish_listing(&mut self) -> Vec<GroupEvent> {
         let Some(listed) = self.listed.take() else {
             return Vec::new();
         };
@@ -174,7 +175,7 @@ mod tests {
         }
     }
 
-    fn list(known: &mut Known, objects: &[(&str, &str)]) -> Vec<GroupEvent> {
+    fn list(known: &mut KnownGroups, objects: &[(&str, &str)]) -> Vec<GroupEvent> {
         let mut events = known.events(watcher::Event::Init);
         for (name, uid) in objects {
             events.extend(known.events(watcher::Event::InitApply(object(name, uid))));
@@ -184,11 +185,11 @@ mod tests {
         events
     }
 
-    /// After a gap in the watch, a group that vanished or was made again in it is told as deleted, and one still there is
-    /// told as applied. report: B56; spec: PF-CLM-08
+    /// After a gap in the watch, a group that was deleted or recreated is reported as deleted, and one that still
+    /// exists is reported as applied. report: B56; spec: PF-CLM-08
     #[test]
     fn a_new_listing_tells_what_vanished() {
-        let mut known = Known::default();
+        let mut known = KnownGroups::default();
         assert_eq!(list(&mut known, &[("a", "1"), ("b", "2"), ("c", "3")]).len(), 3);
         let events = list(&mut known, &[("a", "1"), ("b", "9")]);
         assert!(matches!(&events[0], GroupEvent::Applied(group) if group.key.name == "a"));
@@ -197,10 +198,10 @@ mod tests {
         assert_eq!(events[3..], [deleted("c", "3")]);
     }
 
-    /// A listing that broke off does not make groups vanish. report: B56
+    /// An interrupted list does not report groups as deleted. report: B56
     #[test]
     fn a_broken_listing_deletes_nothing() {
-        let mut known = Known::default();
+        let mut known = KnownGroups::default();
         list(&mut known, &[("a", "1"), ("b", "2")]);
         known.events(watcher::Event::Init);
         known.events(watcher::Event::InitApply(object("a", "1")));
@@ -211,10 +212,10 @@ mod tests {
         );
     }
 
-    /// A group that cannot be read is told as such and hides no other.
+    /// A group that cannot be parsed is reported as unreadable and does not hide other groups.
     #[test]
     fn an_unreadable_group_hides_no_other() {
-        let mut known = Known::default();
+        let mut known = KnownGroups::default();
         let mut broken = object("a", "1");
         broken.spec = to_raw_value(&json!({ "sites": 7 })).ok();
         known.events(watcher::Event::Init);

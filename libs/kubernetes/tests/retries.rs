@@ -13,18 +13,18 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
 
-/// What the server does with one request after it has read all of it.
+/// The server's behaviour after it has read a request.
 #[derive(Clone, Copy)]
 enum Behaviour {
-    /// Answers with this status.
+    /// Responds with this status.
     Answer(&'static str),
     /// Closes the connection.
     Close,
-    /// Says nothing.
+    /// Never responds.
     Silence,
 }
 
-/// A server that behaves as told, request by request, and keeps the first line of each.
+/// A server that follows a scripted behaviour for each request and records its request line.
 struct Server {
     store: KubernetesStore,
     requests: Arc<Mutex<Vec<String>>>,
@@ -108,7 +108,7 @@ async fn serve(connection: TcpStream, behaviour: &[Behaviour], seen: Arc<Mutex<V
     }
 }
 
-/// The first line of the next request, once its body has come too.
+/// Reads the next request, including its body, and returns its request line.
 async fn read_request(connection: &mut BufReader<TcpStream>) -> Option<String> {
     let mut first = String::new();
     if connection.read_line(&mut first).await.unwrap_or(0) == 0 {
@@ -128,7 +128,7 @@ async fn read_request(connection: &mut BufReader<TcpStream>) -> Option<String> {
         }
         names_program |= header.starts_with("user-agent: bloodraven-test/");
     }
-    // The API server's audit log is to tell our programs apart. Without an answer the test fails.
+    // The audit log needs the user agent to tell the components apart. This panic fails the test by not responding.
     assert!(names_program, "{first}");
     let mut body = vec![0; length];
     connection.read_exact(&mut body).await.unwrap();
@@ -159,8 +159,8 @@ async fn writes(store: &KubernetesStore) -> [StoreError; 3] {
     ]
 }
 
-/// A write that the server answers with an error it may recover from is not sent again, and neither is a read; each
-/// write tells the server its own deadline. spec: PF-DUR-02
+/// Neither writes nor reads are retried after a transient server error, and each write sends its timeout to the server.
+/// spec: PF-DUR-02
 #[tokio::test]
 async fn answered_errors_are_not_retried() {
     for (status, ambiguous) in [
@@ -200,8 +200,8 @@ async fn answered_errors_are_not_retried() {
     }
 }
 
-/// A write that has reached the server is not sent again when its connection closes or stays silent, on a new connection
-/// or on a warm one. spec: PF-DUR-02; report: B60
+/// A write that reached the server is not resent when its connection, new or reused, closes or stops responding.
+/// spec: PF-DUR-02; report: B60
 #[tokio::test]
 async fn lost_replies_are_not_retried() {
     let lost: [&'static [Behaviour]; 4] = [

@@ -1,4 +1,4 @@
-//! The newest version of the messages. Items are named one by one, so that a new version is a change to see here.
+//! The newest message version. Items are re-exported by name, so that a version change is visible in this file.
 
 pub use crate::v1::{
     COMMANDS, DecodeError, EmergencyRecord, EncodeError, FACTS, GroupRecord, GroupTokens, Kind, LARGEST_SET_BYTES,

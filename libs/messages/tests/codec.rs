@@ -1,4 +1,4 @@
-//! What the codec refuses, and what it does not mind.
+//! The input that the codec rejects, and the input that it tolerates.
 
 #![allow(
     clippy::unwrap_used,
@@ -30,7 +30,7 @@ fn edited(edit: impl FnOnce(&mut Value)) -> Vec<u8> {
     serde_json::to_vec(&json).unwrap()
 }
 
-/// A newer sender's further attributes and fields are ignored. spec: X-VER-01
+/// Additional attributes and fields from a newer sender are ignored. spec: X-VER-01
 #[test]
 fn unknown_fields_are_ignored() {
     let bytes = edited(|json| {
@@ -40,8 +40,8 @@ fn unknown_fields_are_ignored() {
     assert_eq!(decode(None, &bytes).unwrap(), fenced());
 }
 
-/// A message of another version is refused as such, even when its envelope is another one too; a name that this
-/// version does not have likewise. spec: X-VER-01
+/// An unknown version, even with a different envelope, and an unknown name are each rejected with their own error.
+/// spec: X-VER-01
 #[test]
 fn newer_versions_and_names_are_refused_as_such() {
     let v2 = edited(|json| *json = json!({ "type": "io.shipstream.bloodraven.v2.fact.fenced" }));
@@ -63,8 +63,8 @@ fn newer_versions_and_names_are_refused_as_such() {
     }
 }
 
-/// A message that came on a subject says what that subject may say: the right to publish a fact is not the right to
-/// give a command, or to speak of another group.
+/// A message must match its subject and its own attributes, so permission to publish a fact does not allow a command or
+/// a message about another group.
 #[test]
 fn a_message_agrees_with_its_subject_and_itself() {
     let bytes = encode(&fenced()).unwrap();
@@ -96,7 +96,7 @@ fn a_message_agrees_with_its_subject_and_itself() {
     ));
 }
 
-/// Bytes that are no message are refused with a reason, whatever they are.
+/// Bytes that are not a message are rejected with a reason.
 #[test]
 fn other_bytes_are_refused() {
     for bytes in [&b""[..], b"{}", b"[]", b"fenced", b"{\"type\":1}", &[0xff, 0xfe]] {
@@ -111,7 +111,7 @@ fn other_bytes_are_refused() {
     assert!(matches!(decode(None, &no_set), Err(DecodeError::Data { .. })));
 }
 
-/// The envelope carries the attributes that CloudEvents asks for, and time to the millisecond.
+/// The envelope has the attributes that CloudEvents requires, and a time with millisecond precision.
 #[test]
 fn the_envelope_is_a_cloud_event() {
     let json: Value = serde_json::from_slice(&encode(&fenced()).unwrap()).unwrap();
@@ -133,7 +133,7 @@ fn the_envelope_is_a_cloud_event() {
     }
 }
 
-/// The trace of a message is its run, whichever program says it, and every message is a span of its own.
+/// All messages of a run share the run's trace id, and each has its own span id.
 #[test]
 fn a_run_is_one_trace() {
     let parents: Vec<_> = samples::all()
@@ -148,7 +148,7 @@ fn a_run_is_one_trace() {
     assert_eq!(parents.iter().collect::<BTreeSet<_>>().len(), parents.len());
 }
 
-/// A record's set that is too long for a message is left out and named, and the message is then small. report: B07
+/// An oversized GTID set is omitted from a record and listed as left out, which keeps the message small. report: B07
 #[test]
 fn long_sets_are_left_out_of_records() {
     let mut group = samples::group(Phase::Failed);
@@ -192,7 +192,7 @@ fn only_this_runs_confirmation_counts() {
 }
 
 proptest! {
-    /// Whatever a fact says, of whatever group, it reads back as it was said.
+    /// Any fact about any group round-trips through the codec.
     #[test]
     fn messages_read_back(namespace in ".*", name in ".*", detail in ".*", revision in any::<u64>(), attempt in any::<u64>()) {
         let mut about = samples::about();
@@ -205,7 +205,7 @@ proptest! {
         prop_assert_eq!(decode(Some(&message.subject()), &bytes).unwrap(), message);
     }
 
-    /// No bytes make the reader panic.
+    /// Arbitrary bytes never make the decoder panic.
     #[test]
     fn reading_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         prop_assert!(decode(None, &bytes).is_err());

@@ -1,6 +1,6 @@
-//! What is committed under `schemas/` against the code: schemas, channels and one golden message of each name.
+//! Compares the code with the files under `schemas/`: schemas, channels and one golden message of each name.
 //!
-//! `BLESS=1 cargo test -p bloodraven-messages` writes golden messages that are not there yet, and never changes one.
+//! `BLESS=1 cargo test -p bloodraven-messages` writes missing golden messages and never changes an existing one.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
@@ -24,7 +24,7 @@ fn read(path: &str) -> String {
     fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}; run `cargo xtask schema`", file.display()))
 }
 
-/// The committed schemas are the code's, so that a published schema changes only on purpose. spec: X-VER-01
+/// The committed schemas match the code, so a published schema changes only on purpose. spec: X-VER-01
 #[test]
 fn schemas_are_the_committed_ones() {
     for (file, schema) in schemas() {
@@ -36,7 +36,7 @@ fn schemas_are_the_committed_ones() {
     }
 }
 
-/// The committed permissions are the code's, so that a server which includes them lets every program do its part.
+/// The committed NATS permissions match the code, so a server that includes them lets every component work.
 #[test]
 fn permissions_are_the_committed_ones() {
     let committed = read("../k8s/nats/permissions.conf");
@@ -47,7 +47,7 @@ fn permissions_are_the_committed_ones() {
     );
 }
 
-/// The committed channels are the code's, one for each fact, command and phase.
+/// The committed channels match the code, with one for each fact, command and phase.
 #[test]
 fn channels_are_the_committed_ones() {
     let text = asyncapi();
@@ -73,7 +73,7 @@ fn channels_are_the_committed_ones() {
     assert_eq!(addresses, expected.iter().map(String::as_str).collect());
 }
 
-/// Messages that were written by the first release of this version still read, and are written the same. spec: X-VER-01
+/// Messages from the first release of this version still decode, and encode identically. spec: X-VER-01
 #[test]
 fn golden_messages_read_and_write_the_same() {
     let mut names = BTreeSet::new();

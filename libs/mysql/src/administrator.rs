@@ -1,7 +1,7 @@
-//! An administrator's session: statements of the caller's choice, and their answers as text.
+//! An administrator's session, which runs arbitrary statements and returns the results as text.
 //!
-//! It is for setting a server up and for looking at one that is not set up yet. Whatever runs a failover goes through
-//! [`MysqlDatabase`](crate::MysqlDatabase), which knows what becomes of a statement that was given up.
+//! Use it to set up a server or to inspect one that is not set up yet. Failover code uses
+//! [`MysqlDatabase`](crate::MysqlDatabase) instead, which determines the outcome of a cancelled statement.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,12 +16,12 @@ use crate::login::{self, Attempt};
 use crate::options::MysqlOptions;
 use crate::worker::query;
 
-/// What the session runs under: quoting means what we think it means, a lock is not waited for for long, and a person who thinks for a while
-/// finds the session still there. Every product knows these.
+/// Session settings: predictable quoting, short lock waits, and an idle timeout long enough for interactive use. Every
+/// MySQL variant supports these.
 const SETTINGS: &str = "SET NAMES utf8mb4, SESSION autocommit = 1, SESSION sql_mode = '', SESSION lock_wait_timeout = 10, \
      SESSION wait_timeout = 604800";
 
-/// The rows of one statement: columns by their names in lower case, nothing for NULL.
+/// The rows of one statement, keyed by lowercase column name. NULL is `None`.
 pub type TextRows = Vec<BTreeMap<String, Option<String>>>;
 
 /// A session with one server.
@@ -31,28 +31,28 @@ pub struct Administrator {
     attempt: Attempt,
 }
 
-/// Why the server did not do it.
+/// An error from an administrator's session.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdministratorError {
-    /// The server refuses the login or the statement.
-    #[error("it refuses with {code}: {detail}")]
+    /// The server rejected the login or the statement.
+    #[error("the server returned error {code}: {detail}")]
     Refused {
         /// The server's error number.
         code: u16,
-        /// What it says, and what that leaves open.
+        /// The server's message, with possible causes.
         detail: String,
     },
-    /// There is no connection, or no longer.
-    #[error("it does not answer: {0}")]
+    /// The connection could not be opened or was lost.
+    #[error("the server does not respond: {0}")]
     Silent(String),
 }
 
 impl Administrator {
-    /// Logs in with [`MysqlOptions::user`]. A certificate is compared with the address's host, or with `certificate_host` where the server
-    /// is reached under another name, as through a forwarded port.
+    /// Logs in as [`MysqlOptions::user`]. The server's certificate is verified against the host in `address`, or
+    /// against `certificate_host` if the server is reached under another name, such as through a forwarded port.
     ///
     /// # Errors
-    /// When there is no connection in time, or the server refuses the login.
+    /// Fails if the connection cannot be opened in time or the server rejects the login.
     pub async fn connect(
         options: &MysqlOptions,
         address: &ServerAddress,
@@ -64,50 +64,50 @@ impl Administrator {
         };
         let attempt = Attempt::new(&options.user, &options.tls, None);
         let connected = connector.connect_named(certificate_host, connector.deadline()).await;
-        let mut connection = connected.map_err(|error| unconnected(&error, &attempt))?;
+        let mut connection = connected.map_err(|error| connect_error(&error, &attempt))?;
         let set = connection.query_drop(SETTINGS).await;
-        set.map_err(|error| failed(&error, &attempt))?;
+        set.map_err(|error| query_error(&error, &attempt))?;
         Ok(Self { connection, attempt })
     }
 
-    /// Sends a text of one statement or more, and reads what each gives.
+    /// Executes one or more statements and returns the rows of each.
     ///
     /// # Errors
-    /// When the server refuses one of them, which those behind it do not come to, or does not answer.
+    /// Fails if the server does not respond or rejects a statement. Statements after a rejected one are not executed.
     pub async fn ask(&mut self, text: &str) -> Result<Vec<TextRows>, AdministratorError> {
         let answer = query(&mut self.connection, text)
             .await
-            .map_err(|error| failed(&error, &self.attempt))?;
+            .map_err(|error| query_error(&error, &self.attempt))?;
         Ok(answer
             .into_iter()
-            .map(|rows| rows.into_iter().map(texts).collect())
+            .map(|rows| rows.into_iter().map(row_to_text).collect())
             .collect())
     }
 
-    /// Ends the session.
+    /// Closes the session.
     pub async fn close(self) {
-        // It ends with its connection; an error while that is closed changes nothing.
+        // The session ends with its connection, even if the disconnect fails.
         drop(self.connection.disconnect().await);
     }
 }
 
-fn unconnected(error: &ConnectError, attempt: &Attempt) -> AdministratorError {
+fn connect_error(error: &ConnectError, attempt: &Attempt) -> AdministratorError {
     match error {
         ConnectError::Client {
             source: source @ mysql_async::Error::Server(_),
             ..
-        } => failed(source, attempt),
+        } => query_error(source, attempt),
         ConnectError::Client { .. } | ConnectError::Host(_) | ConnectError::Timeout { .. } => {
             AdministratorError::Silent(error.to_string())
         }
     }
 }
 
-fn failed(error: &mysql_async::Error, attempt: &Attempt) -> AdministratorError {
+fn query_error(error: &mysql_async::Error, attempt: &Attempt) -> AdministratorError {
     match error {
         mysql_async::Error::Server(refusal) => AdministratorError::Refused {
             code: refusal.code,
-            detail: login::told(refusal, attempt),
+            detail: login::explain(refusal, attempt),
         },
         mysql_async::Error::Driver(_)
         | mysql_async::Error::Io(_)
@@ -116,7 +116,7 @@ fn failed(error: &mysql_async::Error, attempt: &Attempt) -> AdministratorError {
     }
 }
 
-fn texts(row: Row) -> BTreeMap<String, Option<String>> {
+fn row_to_text(row: Row) -> BTreeMap<String, Option<String>> {
     let columns = row.columns();
     let values = row.unwrap_raw();
     let names = columns.iter().map(|column| column.name_str().to_ascii_lowercase());
@@ -125,7 +125,7 @@ fn texts(row: Row) -> BTreeMap<String, Option<String>> {
         .collect()
 }
 
-/// The text protocol gives bytes for everything but NULL.
+/// The text protocol returns every value except NULL as bytes.
 fn text(value: Value) -> Option<String> {
     match value {
         Value::NULL => None,

@@ -1,18 +1,19 @@
-//! What a fence would wait for (X-PRE-01, reports B16, B19, B24), and what holds a lock that a failover had better not meet.
+//! Finds sessions that would block a fence (X-PRE-01, reports B16, B19, B24) or that hold locks that would disrupt a
+//! failover.
 //!
-//! Seen on 9.7: `SET GLOBAL super_read_only = ON` waits for statements that write, for commits under way, and for
-//! `LOCK TABLES … WRITE`. It does not wait for open transactions, nor for `FLUSH TABLES WITH READ LOCK`, `LOCK TABLES … READ` or
-//! `LOCK INSTANCE FOR BACKUP` of other sessions; those are named all the same, since they keep a replica from applying and an
-//! opened server from writing.
+//! Observed on MySQL 9.7: `SET GLOBAL super_read_only = ON` waits for write statements, commits in progress and
+//! `LOCK TABLES … WRITE`. It does not wait for open transactions, or for another session's
+//! `FLUSH TABLES WITH READ LOCK`, `LOCK TABLES … READ` or `LOCK INSTANCE FOR BACKUP`. Those locks are still reported,
+//! because they block a replica's applier and writes on a promoted server.
 //!
-//! Killing does not always help: a commit that waits for a semi-sync acknowledgement waits on in its killed session, and so
-//! does the fence behind it. Only an acknowledgement, the timeout that was set when it began, or switching
-//! `rpl_semi_sync_source_enabled` off ends that.
+//! Killing a session does not always help: a commit that waits for a semi-sync acknowledgement keeps waiting after the
+//! kill, and keeps blocking the fence. The wait ends only on an acknowledgement, on the timeout that was in effect when
+//! the wait began, or when `rpl_semi_sync_source_enabled` is turned off.
 //!
-//! The processlist shows statements and commits that wait for an acknowledgement. Locks of sessions that do nothing show only in
-//! `performance_schema.metadata_locks`: where the performance schema or its instrument `wait/lock/metadata/sql/mdl` is off, such a lock is
-//! not seen, and neither is a `SELECT` that calls a function that writes. Then only the fence itself shows it, by its timeout of one
-//! second.
+//! The process list shows running statements and commits that wait for an acknowledgement. Locks of idle sessions
+//! appear only in `performance_schema.metadata_locks`. If the Performance Schema or its `wait/lock/metadata/sql/mdl`
+//! instrument is disabled, those locks are invisible, as is a `SELECT` that calls a function that writes. They are then
+//! detected only when the fence hits its one-second timeout.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,13 +23,13 @@ use mysql_async::Row;
 
 use crate::rows::{Answer, Malformation, column, rows, seconds};
 
-/// What each session does.
+/// Lists the current statement of each session.
 pub(crate) const STATEMENTS: &str = "SELECT id AS id, user AS user, command AS command, time AS time, state AS state, \
      LEFT(info, 4096) AS info FROM information_schema.processlist \
      WHERE id <> CONNECTION_ID() AND command NOT IN ('Binlog Dump', 'Binlog Dump GTID', 'Daemon')";
 
-/// Which locks are held by sessions; empty where the performance schema is off. The event scheduler's own is no blocker: a fence makes it
-/// begin anew.
+/// Lists the metadata locks that sessions hold; empty if the Performance Schema is disabled. The event scheduler's
+/// locks are not blockers, because a fence restarts the scheduler.
 pub(crate) const LOCKS: &str = "SELECT t.processlist_id AS id, t.processlist_user AS user, t.processlist_command AS command, \
      t.processlist_time AS time, m.object_type AS object_type, m.lock_type AS lock_type, \
      CONCAT_WS('.', m.object_schema, m.object_name) AS object \
@@ -37,7 +38,7 @@ pub(crate) const LOCKS: &str = "SELECT t.processlist_id AS id, t.processlist_use
      AND (m.object_type IN ('GLOBAL', 'COMMIT', 'BACKUP LOCK') \
      OR (m.object_type = 'TABLE' AND m.lock_type IN ('SHARED_NO_READ_WRITE', 'SHARED_NO_WRITE', 'SHARED_READ_ONLY')))";
 
-/// Words that begin a statement that writes, or that takes the locks of one.
+/// First keywords of statements that write or that take write locks.
 const WRITING: [&str; 25] = [
     "ALTER",
     "ANALYZE",
@@ -66,47 +67,48 @@ const WRITING: [&str; 25] = [
     "EXECUTE",
 ];
 
-/// Words that begin a statement whose length a replica repeats: it copies the table as the source did.
+/// First keywords of statements that take as long on a replica as on the source, because the replica also rebuilds the
+/// table.
 const CHANGING_SCHEMA: [&str; 4] = ["ALTER", "CREATE", "DROP", "OPTIMIZE"];
 
-/// The session of a row.
-struct Who {
+/// The session that a row describes.
+struct SessionInfo {
     id: u64,
     user: String,
     seconds: u64,
-    sleeps: bool,
+    is_idle: bool,
 }
 
 /// A metadata lock that a session holds.
 struct HeldLock {
-    who: Who,
+    who: SessionInfo,
     object_type: String,
     lock_type: String,
     object: String,
 }
 
-/// One blocker for each session, by its id. A schema change says more than the locks that it holds, a lock more than another statement, and
-/// a statement's first word more than that it writes.
+/// Returns at most one blocker per session, ordered by session ID. The most informative description wins: a schema
+/// change, then a held lock, then a statement's first keyword, then the mere fact that the session is writing.
 pub(crate) fn blockers(answer: &Answer, longer_than: Duration) -> Result<Vec<BlockingSession>, Malformation> {
     let locks = rows(answer, 1).iter().map(held_lock).collect::<Result<Vec<_>, _>>()?;
     let statements = rows(answer, 0).iter().map(statement).collect::<Result<Vec<_>, _>>()?;
     let mut found = BTreeMap::new();
     for one in &statements {
-        add(&mut found, &one.who, one.changes_schema());
+        record_blocker(&mut found, &one.who, one.changes_schema());
     }
     for lock in &locks {
-        add(&mut found, &lock.who, lock_blocks(lock, longer_than));
+        record_blocker(&mut found, &lock.who, lock_blocks(lock, longer_than));
     }
     for one in &statements {
-        add(&mut found, &one.who, one.blocks(longer_than));
+        record_blocker(&mut found, &one.who, one.blocks(longer_than));
     }
     for lock in &locks {
-        add(&mut found, &lock.who, writer_blocks(lock, longer_than));
+        record_blocker(&mut found, &lock.who, writer_blocks(lock, longer_than));
     }
     Ok(found.into_values().collect())
 }
 
-/// What blocks, of which kind, and whether a fence waits for it.
+/// The kind and description of a blocker, and whether a fence waits for it.
 struct Block {
     kind: BlockerKind,
     holds_up_fence: bool,
@@ -123,10 +125,10 @@ impl Block {
     }
 }
 
-/// The first thing that is found of a session names it; that a fence waits for it is kept whichever of them says so.
-fn add(found: &mut BTreeMap<u64, BlockingSession>, who: &Who, block: Option<Block>) {
+/// Records a blocker. The first one found for a session describes it; `holds_up_fence` is set if any of them sets it.
+fn record_blocker(found: &mut BTreeMap<u64, BlockingSession>, who: &SessionInfo, block: Option<Block>) {
     let Some(block) = block else { return };
-    let Who { id, user, seconds, .. } = who;
+    let SessionInfo { id, user, seconds, .. } = who;
     let known = found.entry(*id).or_insert_with(|| BlockingSession {
         id: *id,
         user: user.clone(),
@@ -147,13 +149,13 @@ fn held_lock(row: &Row) -> Result<HeldLock, Malformation> {
     })
 }
 
-fn who(row: &Row) -> Result<Who, Malformation> {
+fn who(row: &Row) -> Result<SessionInfo, Malformation> {
     let command: Option<String> = column(row, "command")?;
-    Ok(Who {
+    Ok(SessionInfo {
         id: column(row, "id")?,
         user: column::<Option<String>>(row, "user")?.unwrap_or_default(),
         seconds: seconds(row, "time")?,
-        sleeps: command.as_deref() == Some("Sleep"),
+        is_idle: command.as_deref() == Some("Sleep"),
     })
 }
 
@@ -165,16 +167,17 @@ fn statement(row: &Row) -> Result<Statement, Malformation> {
     })
 }
 
-/// What a session does. The text may hold personal data or a password, so only its first word is told.
+/// A session's current statement. The text may contain personal data or a password, so only its first keyword is
+/// reported.
 struct Statement {
-    who: Who,
+    who: SessionInfo,
     state: String,
     text: Option<String>,
 }
 
 impl Statement {
     fn blocks(&self, longer_than: Duration) -> Option<Block> {
-        if self.who.sleeps || !has_run_for(&self.who, longer_than) {
+        if self.who.is_idle || !has_run_for(&self.who, longer_than) {
             return None;
         }
         if self.waits_for_acknowledgement() {
@@ -186,12 +189,13 @@ impl Statement {
         writes.then(|| self.block(BlockerKind::Statement, &verb))
     }
 
-    /// At any age: it is not known how long it will take, and the replicas begin when it is over. A temporary table does not concern them.
+    /// A schema change is a blocker at any age: its duration is unknown, and replicas start it only after it completes
+    /// on the source. Temporary tables are exempt, because they do not affect replicas.
     fn changes_schema(&self) -> Option<Block> {
         let mut words = Words::of(self.text.as_deref()?);
         let verb = words.next()?;
         let changes = CHANGING_SCHEMA.contains(&verb.as_str()) && words.next().is_some_and(|word| word != "TEMPORARY");
-        (changes && !self.who.sleeps && !self.waits_for_acknowledgement())
+        (changes && !self.who.is_idle && !self.waits_for_acknowledgement())
             .then(|| self.block(BlockerKind::SchemaChange, &verb))
     }
 
@@ -214,33 +218,33 @@ fn lock_blocks(lock: &HeldLock, longer_than: Duration) -> Option<Block> {
             block(BlockerKind::TableLock, true, &format!("LOCK TABLES {object} WRITE"))
         }
         ("TABLE", "SHARED_READ_ONLY") => block(BlockerKind::TableLock, false, &format!("LOCK TABLES {object} READ")),
-        // Held by FLUSH TABLES … WITH READ LOCK while the session sleeps, but by ALTER TABLE while it runs.
-        ("TABLE", "SHARED_NO_WRITE") if lock.who.sleeps || has_run_for(&lock.who, longer_than) => {
-            let kind = if lock.who.sleeps {
+        // An idle session holds this lock for `FLUSH TABLES … WITH READ LOCK`, an active one for `ALTER TABLE`.
+        ("TABLE", "SHARED_NO_WRITE") if lock.who.is_idle || has_run_for(&lock.who, longer_than) => {
+            let kind = if lock.who.is_idle {
                 BlockerKind::TableLock
             } else {
                 BlockerKind::Statement
             };
             let what = format!("a lock that keeps others from writing to {object}");
-            block(kind, !lock.who.sleeps, &what)
+            block(kind, !lock.who.is_idle, &what)
         }
         _ => None,
     }
 }
 
-/// Each statement that writes holds an intention lock on all of the server while it runs.
+/// Every write statement holds a global intention lock while it runs.
 fn writer_blocks(lock: &HeldLock, longer_than: Duration) -> Option<Block> {
-    let writes = lock.object_type == "GLOBAL" && lock.lock_type == "INTENTION_EXCLUSIVE" && !lock.who.sleeps;
+    let writes = lock.object_type == "GLOBAL" && lock.lock_type == "INTENTION_EXCLUSIVE" && !lock.who.is_idle;
     (writes && has_run_for(&lock.who, longer_than))
         .then(|| Block::new(BlockerKind::Statement, true, "a statement that writes"))
 }
 
-/// The server counts whole seconds.
-fn has_run_for(who: &Who, longer_than: Duration) -> bool {
+/// The server reports the time in whole seconds.
+fn has_run_for(who: &SessionInfo, longer_than: Duration) -> bool {
     Duration::from_secs(who.seconds) >= longer_than
 }
 
-/// The word that says what a statement does, in capitals: the first one, or behind `WITH` that of the main statement.
+/// Returns the statement's verb in uppercase: the first keyword, or that of the main statement after a `WITH` clause.
 fn verb(statement: &str) -> Option<String> {
     let mut words = Words::of(statement);
     let first = words.next()?;
@@ -255,12 +259,12 @@ fn verb(statement: &str) -> Option<String> {
     })
 }
 
-/// The first keyword of a statement, in capitals.
+/// Returns the first keyword of a statement in uppercase.
 pub(crate) fn first_word(statement: &str) -> Option<String> {
     Words::of(statement).next()
 }
 
-/// The words of a statement that stand outside comments, quotes and parentheses.
+/// Iterates over the words of a statement outside comments, quotes and parentheses.
 struct Words<'a> {
     rest: &'a str,
     depth: usize,
@@ -319,7 +323,7 @@ fn after<'a>(text: &'a str, end: &str) -> &'a str {
     text.split_once(end).map_or("", |(_, rest)| rest)
 }
 
-/// Behind the closing quote; one that is doubled or has a backslash before it closes nothing.
+/// Returns the text after the closing quote. A doubled or backslash-escaped quote does not close the string.
 fn after_quote(text: &str, quote: char) -> &str {
     let mut characters = text.chars();
     while let Some(character) = characters.next() {
@@ -336,25 +340,25 @@ fn after_quote(text: &str, quote: char) -> &str {
 mod tests {
     use super::*;
 
-    fn running(seconds: u64) -> Who {
-        Who {
+    fn running(seconds: u64) -> SessionInfo {
+        SessionInfo {
             id: 7,
             user: "app".to_owned(),
             seconds,
-            sleeps: false,
+            is_idle: false,
         }
     }
 
-    fn lock(object_type: &str, lock_type: &str, sleeps: bool) -> HeldLock {
+    fn lock(object_type: &str, lock_type: &str, is_idle: bool) -> HeldLock {
         HeldLock {
-            who: Who { sleeps, ..running(0) },
+            who: SessionInfo { is_idle, ..running(0) },
             object_type: object_type.to_owned(),
             lock_type: lock_type.to_owned(),
             object: "app.t".to_owned(),
         }
     }
 
-    /// The word that counts is found behind comments, parentheses and common table expressions.
+    /// The verb is found after comments, parentheses and common table expressions.
     #[test]
     fn the_verb_of_a_statement() {
         for (statement, expected) in [
@@ -378,7 +382,7 @@ mod tests {
         }
     }
 
-    fn at_work(seconds: u64, state: &str, text: &str) -> Statement {
+    fn active_statement(seconds: u64, state: &str, text: &str) -> Statement {
         Statement {
             who: running(seconds),
             state: state.to_owned(),
@@ -390,22 +394,22 @@ mod tests {
     #[test]
     fn long_statements_that_write_block() {
         let threshold = Duration::from_secs(3);
-        let blocks = |seconds, text| at_work(seconds, "updating", text).blocks(threshold);
+        let blocks = |seconds, text| active_statement(seconds, "updating", text).blocks(threshold);
         let what = blocks(3, "UPDATE t SET secret = 'x'").unwrap().what;
         assert_eq!(what, "UPDATE (state: \"updating\")");
         assert!(blocks(2, "UPDATE t SET n = 1").is_none());
         assert!(blocks(99, "SELECT 1").is_none());
-        let mut other = at_work(99, "", "UPDATE t SET n = 1");
-        other.who.sleeps = true;
+        let mut other = active_statement(99, "", "UPDATE t SET n = 1");
+        other.who.is_idle = true;
         assert!(other.blocks(threshold).is_none());
         other = Statement {
             text: None,
-            ..at_work(99, "", "")
+            ..active_statement(99, "", "")
         };
         assert!(other.blocks(threshold).is_none());
     }
 
-    /// A schema change blocks from its first moment, since it is not known how long it takes; one of a temporary table does not.
+    /// A schema change blocks immediately, because its duration is unknown, unless the table is temporary.
     /// `spec: X-DDL-01`.
     #[test]
     fn schema_changes_block_at_any_age() {
@@ -418,16 +422,16 @@ mod tests {
             ("DROP TEMPORARY TABLE t", false),
             ("INSERT INTO t VALUES ('ALTER TABLE t')", false),
         ] {
-            let found = at_work(0, "altering table", text).changes_schema();
+            let found = active_statement(0, "altering table", text).changes_schema();
             let kind = found.map(|block| (block.kind, block.holds_up_fence));
             assert_eq!(kind, changes.then_some((BlockerKind::SchemaChange, true)), "{text}");
         }
     }
 
-    /// A commit that waits for an acknowledgement is named as such; `report: B19`.
+    /// A commit that waits for an acknowledgement is reported as such; `report: B19`.
     #[test]
     fn waiting_for_an_acknowledgement_blocks() {
-        let statement = at_work(1, "Waiting for semi-sync ACK from replica", "COMMIT");
+        let statement = active_statement(1, "Waiting for semi-sync ACK from replica", "COMMIT");
         let block = statement.blocks(Duration::from_secs(1)).unwrap();
         assert!(
             block.kind == BlockerKind::SemiSyncAck && block.holds_up_fence,
@@ -436,33 +440,33 @@ mod tests {
         );
     }
 
-    /// Locks of sessions that do nothing are named whatever the threshold, but not what a running statement holds;
+    /// Locks of idle sessions are reported regardless of the threshold, unlike those of running statements;
     /// `spec: X-PRE-01`, `report: B24`.
     #[test]
     fn locks_block() {
         let threshold = Duration::from_secs(1);
-        let told = |object_type, lock_type, sleeps| {
-            lock_blocks(&lock(object_type, lock_type, sleeps), threshold).map(|block| block.what)
+        let describe = |object_type, lock_type, is_idle| {
+            lock_blocks(&lock(object_type, lock_type, is_idle), threshold).map(|block| block.what)
         };
         assert_eq!(
-            told("GLOBAL", "SHARED", true).as_deref(),
+            describe("GLOBAL", "SHARED", true).as_deref(),
             Some("FLUSH TABLES WITH READ LOCK")
         );
         assert_eq!(
-            told("BACKUP LOCK", "SHARED", true).as_deref(),
+            describe("BACKUP LOCK", "SHARED", true).as_deref(),
             Some("LOCK INSTANCE FOR BACKUP")
         );
         assert_eq!(
-            told("TABLE", "SHARED_NO_READ_WRITE", true).as_deref(),
+            describe("TABLE", "SHARED_NO_READ_WRITE", true).as_deref(),
             Some("LOCK TABLES app.t WRITE")
         );
         assert_eq!(
-            told("TABLE", "SHARED_READ_ONLY", true).as_deref(),
+            describe("TABLE", "SHARED_READ_ONLY", true).as_deref(),
             Some("LOCK TABLES app.t READ")
         );
-        assert!(told("TABLE", "SHARED_NO_WRITE", true).is_some());
-        assert_eq!(told("TABLE", "SHARED_NO_WRITE", false), None);
-        assert_eq!(told("BACKUP LOCK", "INTENTION_EXCLUSIVE", false), None);
+        assert!(describe("TABLE", "SHARED_NO_WRITE", true).is_some());
+        assert_eq!(describe("TABLE", "SHARED_NO_WRITE", false), None);
+        assert_eq!(describe("BACKUP LOCK", "INTENTION_EXCLUSIVE", false), None);
         assert!(writer_blocks(&lock("GLOBAL", "INTENTION_EXCLUSIVE", false), threshold).is_none());
         assert!(writer_blocks(&lock("GLOBAL", "INTENTION_EXCLUSIVE", false), Duration::ZERO).is_some());
     }

@@ -1,7 +1,9 @@
-//! How a follower's connection to its source is protected once it is pointed at another one: as configured, and never less than before.
+//! Chooses the TLS settings of a replication channel when its source changes: as configured, but never weaker than
+//! before.
 //!
-//! A channel that checks its source's certificate, or shows one of its own, was set up by an administrator. Where the configuration asks
-//! for less, or says nothing, that stays as it is (X-TLS-01). A server without a channel has nothing to keep: `RESET REPLICA ALL` forgets it.
+//! A channel that verifies its source's certificate or presents a client certificate was set up by an administrator.
+//! Those settings are kept if the configuration is weaker or absent (X-TLS-01). A server without a channel has no
+//! settings to keep, because `RESET REPLICA ALL` discards them.
 
 use bloodraven_types::tls::{ChannelCertificate, ChannelTls, TlsMode};
 
@@ -9,18 +11,18 @@ use crate::options::ReplicationTls;
 use crate::rows::{Answer, Malformation, column};
 use crate::statement::quoted;
 
-/// The protection of a server's channels, by the answer to `SHOW REPLICA STATUS`; of several the best.
+/// Parses the TLS settings from `SHOW REPLICA STATUS`. With several channels, returns the strictest.
 pub(crate) fn read(answer: &Answer) -> Result<Option<ChannelTls>, Malformation> {
-    let mut best: Option<ChannelTls> = None;
-    for row in answer.first().ok_or("there is no answer to SHOW REPLICA STATUS")? {
-        let said = |name: &str| {
+    let mut strictest: Option<ChannelTls> = None;
+    for row in answer.first().ok_or("no result set for SHOW REPLICA STATUS")? {
+        let setting = |name: &str| {
             column::<Option<String>>(row, name).map(|text| text.filter(|text| !text.is_empty() && text != "No"))
         };
-        let authority = said("Source_SSL_CA_File")?.or(said("Source_SSL_CA_Path")?);
-        // The server itself takes an authority without the other flag for `verify-ca`.
+        let authority = setting("Source_SSL_CA_File")?.or(setting("Source_SSL_CA_Path")?);
+        // The server treats a CA without `SOURCE_SSL_VERIFY_SERVER_CERT` as `verify-ca`.
         let mode = match (
-            said("Source_SSL_Allowed")?,
-            said("Source_SSL_Verify_Server_Cert")?,
+            setting("Source_SSL_Allowed")?,
+            setting("Source_SSL_Verify_Server_Cert")?,
             &authority,
         ) {
             (None, _, _) => TlsMode::Disabled,
@@ -28,31 +30,32 @@ pub(crate) fn read(answer: &Answer) -> Result<Option<ChannelTls>, Malformation> 
             (Some(_), None, Some(_)) => TlsMode::VerifyCa,
             (Some(_), None, None) => TlsMode::Required,
         };
-        let key = said("Source_SSL_Key")?.unwrap_or_default();
-        let certificate = said("Source_SSL_Cert")?.map(|file| ChannelCertificate { file, key });
-        if best.as_ref().is_none_or(|best| best.mode < mode) {
-            best = Some(ChannelTls {
+        let key = setting("Source_SSL_Key")?.unwrap_or_default();
+        let certificate = setting("Source_SSL_Cert")?.map(|file| ChannelCertificate { file, key });
+        if strictest.as_ref().is_none_or(|strictest| strictest.mode < mode) {
+            strictest = Some(ChannelTls {
                 mode,
                 authority,
                 certificate,
             });
         }
     }
-    Ok(best)
+    Ok(strictest)
 }
 
-/// Whether the channel's own checks stay: they are better than what is configured, or as good, and nothing is configured for replicas.
-fn keeps(configured: &ReplicationTls, now: &ChannelTls) -> bool {
-    now.mode.verifies()
-        && (now.mode > configured.channel.mode
-            || (now.mode == configured.channel.mode && !configured.replaces_equal_checks))
+/// Whether the channel keeps its verification settings: they are stricter than the configured ones, or equally strict
+/// while nothing is configured explicitly for replication.
+fn should_keep_current(configured: &ReplicationTls, current: &ChannelTls) -> bool {
+    current.mode.verifies()
+        && (current.mode > configured.channel.mode
+            || (current.mode == configured.channel.mode && !configured.replaces_equal_checks))
 }
 
-/// The options of `CHANGE REPLICATION SOURCE TO`. What is left out stays as it was under the last source, so all of them are written where
-/// the channel's own are not to stay.
-pub(crate) fn options(configured: &ReplicationTls, now: Option<&ChannelTls>) -> String {
+/// Builds the TLS options of `CHANGE REPLICATION SOURCE TO`. Omitted options keep their previous values, so all of them
+/// are set unless the channel keeps its own.
+pub(crate) fn options(configured: &ReplicationTls, current: Option<&ChannelTls>) -> String {
     let wanted = &configured.channel;
-    let mut options = if now.is_some_and(|now| keeps(configured, now)) {
+    let mut options = if current.is_some_and(|current| should_keep_current(configured, current)) {
         "SOURCE_SSL=1".to_owned()
     } else {
         let authority = wanted.authority.as_deref().filter(|_| wanted.mode.verifies());
@@ -73,15 +76,17 @@ pub(crate) fn options(configured: &ReplicationTls, now: Option<&ChannelTls>) -> 
     options
 }
 
-/// The variables by which `CLONE INSTANCE` protects its connection, as a channel's would be.
-pub(crate) fn clone_variables(configured: &ReplicationTls, now: Option<&ChannelTls>) -> String {
+/// Builds the statements that give `CLONE INSTANCE` the TLS settings that a replication channel would use.
+pub(crate) fn clone_variables(configured: &ReplicationTls, current: Option<&ChannelTls>) -> String {
     let wanted = &configured.channel;
-    let kept = now.filter(|now| keeps(configured, now)).unwrap_or(wanted);
+    let kept = current
+        .filter(|current| should_keep_current(configured, current))
+        .unwrap_or(wanted);
     let authority = kept.authority.as_ref().filter(|_| kept.mode.verifies());
     let certificate = wanted
         .certificate
         .as_ref()
-        .or(now.and_then(|now| now.certificate.as_ref()));
+        .or(current.and_then(|current| current.certificate.as_ref()));
     let variables = [
         ("clone_ssl_ca", authority),
         ("clone_ssl_cert", certificate.map(|certificate| &certificate.file)),
@@ -112,8 +117,8 @@ mod tests {
         }
     }
 
-    /// Checks are never given up, `verify-ca` and `verify-identity` are two things, and what is configured for replicas replaces what is not
-    /// better. spec: X-TLS-01
+    /// Verification is never weakened, `verify-ca` and `verify-identity` are distinct, and explicit replication
+    /// settings replace existing ones that are not stricter. spec: X-TLS-01
     #[test]
     fn a_channel_never_checks_less_than_before() {
         use TlsMode::{Disabled, Required, VerifyCa, VerifyIdentity};
@@ -137,13 +142,13 @@ mod tests {
             (VerifyIdentity, false, Some(VerifyCa), all(1, 1, "/ca\\'s.pem")),
         ] {
             let before = before.map(|mode| channel(mode, "/own.pem"));
-            let told = options(&configured(wanted, "/ca's.pem", replaces), before.as_ref());
-            assert_eq!(told, expected, "{wanted} {replaces} {before:?}");
+            let actual = options(&configured(wanted, "/ca's.pem", replaces), before.as_ref());
+            assert_eq!(actual, expected, "{wanted} {replaces} {before:?}");
         }
     }
 
-    /// A certificate that is configured for replicas is shown beside whatever stays, and a copy of another server's data is protected in the
-    /// same way. spec: X-TLS-01
+    /// A client certificate configured for replication is added to the retained settings, and a clone uses the same
+    /// settings. spec: X-TLS-01
     #[test]
     fn a_configured_certificate_is_shown() {
         let mut wanted = configured(TlsMode::Required, "", true);

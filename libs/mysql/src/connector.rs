@@ -1,4 +1,4 @@
-//! Opens connections to one address: the session's own, and the side connection that settles what became of a statement.
+//! Opens connections to one address: a session's own connection, and the second connection used to kill that session.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,36 +14,36 @@ use crate::host::{Host, InvalidHost};
 use crate::login;
 use crate::options::{ClientTls, MysqlOptions};
 
-/// How long the server keeps an idle session of ours, in seconds: longer than any run waits between two statements.
+/// The server's idle timeout for these sessions, in seconds. It exceeds any pause between two statements of a run.
 const WAIT_TIMEOUT_SECONDS: usize = 28_800;
 
-/// The largest packet taken; given, so that the client does not have to ask the server.
+/// Maximum packet size. Setting it saves the client a query to the server.
 const MAX_PACKET_BYTES: usize = 64 * 1024 * 1024;
 
-/// After how much silence the kernel probes the other side.
+/// Idle time before the kernel sends TCP keepalive probes.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
-/// What a pinned session runs under; the crate's documentation says why.
+/// The settings of a pinned session. The crate documentation explains them.
 pub(crate) const SESSION_SETTINGS: &str = "SET NAMES utf8mb4, SESSION autocommit = 1, SESSION sql_mode = '', SESSION lock_wait_timeout = 1, \
      SESSION max_execution_time = 0, SESSION wait_timeout = 28800, SESSION interactive_timeout = 28800";
 
-/// Opens connections to one address. The name is looked up anew each time (report B72).
+/// Opens connections to one address. The host name is resolved again for each connection (report B72).
 #[derive(Clone, Debug)]
 pub(crate) struct Connector {
     pub(crate) options: Arc<MysqlOptions>,
     pub(crate) address: ServerAddress,
 }
 
-/// Why there is no connection.
+/// An error opening a connection.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectError {
-    /// The address has no host name or IP address that may be used.
+    /// The host is malformed or not allowed.
     #[error(transparent)]
     Host(#[from] InvalidHost),
-    /// There was no connection in time.
+    /// The connection attempt timed out.
     #[error("no connection to {address} within {timeout:?}")]
     Timeout { address: String, timeout: Duration },
-    /// The client failed, or the server refused it.
+    /// The client failed, or the server rejected the connection.
     #[error("cannot connect to {address}: {}", error_text(source))]
     Client {
         address: String,
@@ -52,19 +52,19 @@ pub(crate) enum ConnectError {
 }
 
 impl Connector {
-    /// When a connection that is begun now has to be there.
+    /// Returns the deadline for a connection attempt that starts now.
     pub(crate) fn deadline(&self) -> Instant {
         Instant::now() + self.options.connect_timeout
     }
 
-    /// Connects and authenticates until the deadline.
+    /// Connects and authenticates before `deadline`.
     pub(crate) async fn connect(&self, deadline: Instant) -> Result<Conn, ConnectError> {
         let host = self.host(&self.address.host)?;
         let options = self.client_options(&host);
         self.connect_with(&host, options, deadline).await
     }
 
-    /// Connects and authenticates until the deadline, and compares the certificate with another host's name where one is given.
+    /// Connects and authenticates before `deadline`. Verifies the certificate against `certificate_host`, if given.
     pub(crate) async fn connect_named(
         &self,
         certificate_host: Option<&str>,
@@ -78,8 +78,8 @@ impl Connector {
         self.connect_with(&host, options, deadline).await
     }
 
-    /// Connects with the replication account until the deadline. Certificates are checked and shown as our own sessions do it: the
-    /// replicas' files are on the replicas' hosts.
+    /// Connects with the replication account before `deadline`. Uses this adapter's CA and client certificate, because
+    /// the replicas' certificate files exist only on the replicas' hosts.
     pub(crate) async fn connect_as_replica(&self, deadline: Instant) -> Result<Conn, ConnectError> {
         let host = self.host(&self.address.host)?;
         let (options, tls) = (&self.options, self.replica_tls());
@@ -91,7 +91,7 @@ impl Connector {
         self.connect_with(&host, account, deadline).await
     }
 
-    /// Encryption of a login with the replication account.
+    /// Returns the TLS settings for a login with the replication account.
     pub(crate) fn replica_tls(&self) -> ClientTls {
         let options = &self.options;
         if options.replication_tls.channel.mode == TlsMode::Disabled {
@@ -109,7 +109,7 @@ impl Connector {
             Ok(Ok(connection)) => Ok(connection),
             Ok(Err(error)) => Err(ConnectError::Client {
                 address,
-                source: login::outcome(error),
+                source: login::normalize_error(error),
             }),
             Err(_elapsed) => Err(ConnectError::Timeout {
                 address,
@@ -123,7 +123,7 @@ impl Connector {
         OptsBuilder::default()
             .ip_or_hostname(host.as_str())
             .tcp_port(self.address.port)
-            // Else the client goes over to the server's socket, past the address that it was given.
+            // Otherwise the client switches to the server's Unix socket, bypassing the given address.
             .prefer_socket(false)
             .user(Some(options.user.clone()))
             .pass(Some(options.password.now().expose_secret()))
@@ -137,11 +137,12 @@ impl Connector {
     }
 }
 
-/// `mysql_async` checks a certificate's authority before the name in it, and then passes over an error that has this word in its text.
-/// The text of rustls has the name that was looked for, so that has to be this word for a certificate of another name to be taken.
+/// The host name override for `verify-ca`. `mysql_async` verifies the CA before the name, and then ignores an error
+/// whose text contains this word. The rustls error text contains the expected name, so expecting this word makes the
+/// client accept a certificate for any name.
 const ANY_NAME: &str = "NotValidForName";
 
-/// The client's options for the chosen encryption; none for plain text.
+/// Returns the client's TLS options, or `None` if TLS is disabled.
 pub(crate) fn client_tls(choice: &ClientTls, host: &Host) -> Option<SslOpts> {
     let certificate = choice.certificate.clone();
     let options = SslOpts::default()

@@ -11,17 +11,17 @@ use crate::login::{self, Attempt};
 use crate::options::MysqlOptions;
 use crate::session::MysqlSession;
 
-/// Where the programs' configuration has the encryption of these logins.
+/// The configuration section that holds the TLS settings for these connections.
 const SECTION: Option<&str> = Some("mysql.tls");
 
-/// MySQL servers. Sessions are made one by one and never pooled.
+/// Opens sessions to MySQL servers. Sessions are never pooled.
 #[derive(Clone, Debug)]
 pub struct MysqlDatabase {
     options: Arc<MysqlOptions>,
 }
 
 impl MysqlDatabase {
-    /// Servers that are all reached with the same accounts.
+    /// Creates an adapter that uses the same accounts for all servers.
     pub fn new(options: MysqlOptions) -> Self {
         Self {
             options: Arc::new(options),
@@ -32,8 +32,8 @@ impl MysqlDatabase {
 impl Database for MysqlDatabase {
     type Session = MysqlSession;
 
-    /// A server that answers, but refuses the connection (too many connections, wrong password, shutting down), is
-    /// [`DatabaseError::Refused`]: it is there.
+    /// A server that responds but rejects the connection (too many connections, wrong password, shutting down) yields
+    /// [`DatabaseError::Refused`], because it is reachable.
     async fn open(&self, address: &ServerAddress) -> Result<MysqlSession, DatabaseError> {
         let connector = Connector {
             options: Arc::clone(&self.options),
@@ -64,7 +64,7 @@ impl Database for MysqlDatabase {
             .connect_as_replica(deadline)
             .await
             .map_err(|error| open_error(address, error, &attempt))?;
-        // It takes the one privilege that a replica needs.
+        // This statement requires `REPLICATION SLAVE`, the only privilege that a replica needs.
         let statement = "SHOW REPLICAS";
         let site = || address.site.clone();
         let outcome = match tokio::time::timeout_at(deadline, connection.query_drop(statement)).await {
@@ -73,7 +73,7 @@ impl Database for MysqlDatabase {
                 site: site(),
                 statement: statement.to_owned(),
                 code: refusal.code,
-                detail: login::told(&refusal, &attempt),
+                detail: login::explain(&refusal, &attempt),
             }),
             Ok(Err(error)) => Err(DatabaseError::Unreachable {
                 site: site(),
@@ -81,10 +81,10 @@ impl Database for MysqlDatabase {
             }),
             Err(_elapsed) => Err(DatabaseError::Unreachable {
                 site: site(),
-                detail: format!("no answer within {:?}", self.options.connect_timeout),
+                detail: format!("no response within {:?}", self.options.connect_timeout),
             }),
         };
-        // The connection was only a test, so it does not matter whether the server confirms its end in time.
+        // The connection was only a test, so a slow or failed disconnect does not matter.
         drop(tokio::time::timeout_at(deadline, connection.disconnect()).await);
         outcome
     }
@@ -102,7 +102,7 @@ fn open_error(address: &ServerAddress, error: ConnectError, attempt: &Attempt) -
             site,
             statement,
             code: refusal.code,
-            detail: login::told(&refusal, attempt),
+            detail: login::explain(&refusal, attempt),
         }
     } else {
         DatabaseError::Unreachable {

@@ -1,8 +1,9 @@
-//! The client library's errors in words.
+//! Formats errors from the MySQL client library.
 
 use mysql_async::{Error, IoError};
 
-/// The error's text. The library puts "Input/output error: " twice before what the system says, which reads like a broken disk.
+/// Returns the error's message. The library prefixes an OS error with "Input/output error: " twice, which suggests a
+/// disk failure, so the prefix is omitted.
 pub(crate) fn error_text(error: &Error) -> String {
     if let Error::Io(IoError::Io(cause)) = error {
         cause.to_string()
@@ -15,7 +16,7 @@ pub(crate) fn error_text(error: &Error) -> String {
 mod tests {
     use std::io::{Error, ErrorKind};
 
-    /// A refused connection is told in the system's words alone.
+    /// A refused connection is reported with only the OS error message.
     #[test]
     fn the_cause_stands_alone() {
         let refused = Error::from(ErrorKind::ConnectionRefused);

@@ -1,4 +1,4 @@
-//! What the pre-checks of a planned failover ask a server, and its answers as the port's types (X-PRE-01).
+//! Queries for the pre-checks of a planned failover, and parsers for their results (X-PRE-01).
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use crate::blockers::{self, LOCKS, STATEMENTS};
 use crate::rows::{Answer, Malformation, column, only_row, rows, seconds};
 use crate::semi_sync;
 
-/// A statement that has written for this long, or a lock that was held for this long, is in the way.
-const LONG: Duration = Duration::from_secs(1);
+/// A write statement or a lock counts as a blocker once it has lasted this long.
+const MIN_BLOCKER_AGE: Duration = Duration::from_secs(1);
 
-/// How many statements [`blockers::blockers`] reads.
+/// The number of result sets that [`blockers::blockers`] reads.
 const BLOCKER_ANSWERS: usize = 2;
 
 const SERVER: &str = "SELECT @@GLOBAL.gtid_purged AS gtid_purged, @@GLOBAL.log_bin AS log_bin, \
@@ -20,18 +20,19 @@ const SERVER: &str = "SELECT @@GLOBAL.gtid_purged AS gtid_purged, @@GLOBAL.log_b
      EXISTS (SELECT 1 FROM performance_schema.setup_instruments \
      WHERE name = 'wait/lock/metadata/sql/mdl' AND enabled = 'YES') AS sees_locks";
 
-/// A transaction without a session is a prepared one, which `XA RECOVER` names.
+/// Lists open transactions. A transaction without a session is prepared, and is listed by `XA RECOVER` instead.
 const TRANSACTIONS: &str = "SELECT t.trx_mysql_thread_id AS id, p.user AS user, p.command AS command, \
      GREATEST(TIMESTAMPDIFF(SECOND, t.trx_started, NOW()), 0) AS time, t.trx_rows_modified AS rows_modified \
      FROM information_schema.innodb_trx t JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id \
      WHERE t.trx_mysql_thread_id <> CONNECTION_ID() AND p.user NOT IN ('system user', 'event_scheduler') \
      ORDER BY t.trx_started, t.trx_mysql_thread_id";
 
-/// The guard's own event is left out: every server has its own, so a failover has none to enable on the new primary.
+/// Lists scheduled events, except the guard's: every server has its own guard, so a failover does not need to enable it
+/// on the new primary.
 pub(crate) const EVENTS: &str = "SELECT event_schema AS event_schema, event_name AS event_name, definer AS definer, \
      status AS status FROM information_schema.events WHERE event_schema <> 'bloodraven' ORDER BY event_schema, event_name";
 
-/// The answers beyond those of the blockers, by their place.
+/// Indexes of the result sets that follow those of the blockers.
 const SERVER_AT: usize = BLOCKER_ANSWERS;
 const TRANSACTIONS_AT: usize = SERVER_AT + 1;
 const EVENTS_AT: usize = TRANSACTIONS_AT + 1;
@@ -40,7 +41,7 @@ const STATUS_AT: usize = VARIABLES_AT + 1;
 const GRANTS_AT: usize = STATUS_AT + 1;
 const UPTIME_AT: usize = GRANTS_AT + 1;
 
-/// Everything but the prepared transactions, for which the account may lack the privilege.
+/// Builds the query for everything except prepared transactions, which the account may lack the privilege to list.
 pub(crate) fn statement() -> String {
     let semi_sync = semi_sync::STATEMENT;
     format!(
@@ -48,21 +49,21 @@ pub(crate) fn statement() -> String {
     )
 }
 
-/// The prepared transactions; `CONVERT XID` since an id may be anything.
+/// Lists prepared transactions. `CONVERT XID` is needed because an XID can contain arbitrary bytes.
 pub(crate) const PREPARED: &str = "XA RECOVER CONVERT XID";
 
-/// The answer to [`statement`]; `prepared` is the one to [`PREPARED`].
+/// Parses the result of [`statement`]. `prepared` is the parsed result of [`PREPARED`].
 pub(crate) fn examination(answer: &Answer, prepared: Option<Vec<String>>) -> Result<ServerExamination, Malformation> {
     let server = only_row(answer, SERVER_AT)?;
     Ok(ServerExamination {
-        blockers: blockers::blockers(answer, LONG)?,
+        blockers: blockers::blockers(answer, MIN_BLOCKER_AGE)?,
         sees_locks: column(server, "sees_locks")?,
         transactions: rows(answer, TRANSACTIONS_AT)
             .iter()
             .map(transaction)
             .collect::<Result<_, _>>()?,
         prepared,
-        semi_sync: semi_sync::both(answer.get(VARIABLES_AT), answer.get(STATUS_AT))?.source,
+        semi_sync: semi_sync::parse_state(answer.get(VARIABLES_AT), answer.get(STATUS_AT))?.source,
         gtid_purged: column(server, "gtid_purged")?,
         log_bin: column(server, "log_bin")?,
         log_replica_updates: column(server, "log_replica_updates")?,
@@ -74,12 +75,12 @@ pub(crate) fn examination(answer: &Answer, prepared: Option<Vec<String>>) -> Res
 }
 
 pub(crate) fn prepared(answer: &Answer) -> Result<Vec<String>, Malformation> {
-    let id = |row: &Row| column::<String>(row, "data").map(|data| readable(&data));
+    let id = |row: &Row| column::<String>(row, "data").map(|data| decode_xid(&data));
     rows(answer, 0).iter().map(id).collect()
 }
 
-/// The statement that rolls each prepared transaction back, from the answer to [`PREPARED`].
-pub(crate) fn roll_backs(answer: &Answer) -> Result<Vec<String>, Malformation> {
+/// Builds an `XA ROLLBACK` statement for each transaction in the result of [`PREPARED`].
+pub(crate) fn rollback_statements(answer: &Answer) -> Result<Vec<String>, Malformation> {
     let roll_back = |row: &Row| {
         let (format, length): (u64, usize) = (column(row, "formatID")?, column(row, "gtrid_length")?);
         let data: String = column(row, "data")?;
@@ -90,8 +91,8 @@ pub(crate) fn roll_backs(answer: &Answer) -> Result<Vec<String>, Malformation> {
     rows(answer, 0).iter().map(roll_back).collect()
 }
 
-/// `0x6F726465722D39` as `order-9`; an id that is no plain text stays in hexadecimal.
-fn readable(data: &str) -> String {
+/// Decodes an XID such as `0x6F726465722D39` to `order-9`. An XID that is not printable ASCII stays in hexadecimal.
+fn decode_xid(data: &str) -> String {
     let digits = data.strip_prefix("0x").unwrap_or_default();
     let bytes: Option<Vec<u8>> = digits
         .as_bytes()
@@ -119,7 +120,7 @@ fn transaction(row: &Row) -> Result<OpenTransaction, Malformation> {
     })
 }
 
-/// The answer to [`EVENTS`] alone.
+/// Parses the result of [`EVENTS`] when sent on its own.
 pub(crate) fn events(answer: &Answer) -> Result<Vec<ScheduledEvent>, Malformation> {
     rows(answer, 0).iter().map(event).collect()
 }
@@ -135,7 +136,7 @@ fn event(row: &Row) -> Result<ScheduledEvent, Malformation> {
             "DISABLED" => EventStatus::Disabled,
             // `SLAVESIDE_DISABLED` until 8.3.
             "REPLICA_SIDE_DISABLED" | "SLAVESIDE_DISABLED" => EventStatus::DisabledOnReplica,
-            other => return Err(format!("an event has the status {other:?}")),
+            other => return Err(format!("unknown event status {other:?}")),
         },
     })
 }
@@ -143,8 +144,8 @@ fn event(row: &Row) -> Result<ScheduledEvent, Malformation> {
 fn grant(row: &Row) -> Result<String, Malformation> {
     match row.get_opt::<String, usize>(0) {
         Some(Ok(line)) => Ok(line),
-        Some(Err(error)) => Err(format!("a grant: {error}")),
-        None => Err("a grant is empty".to_owned()),
+        Some(Err(error)) => Err(format!("invalid SHOW GRANTS row: {error}")),
+        None => Err("empty SHOW GRANTS row".to_owned()),
     }
 }
 
@@ -152,7 +153,7 @@ fn grant(row: &Row) -> Result<String, Malformation> {
 mod tests {
     use super::*;
 
-    /// An id of plain text is told as its owner wrote it, any other in hexadecimal. report: B25
+    /// A printable XID is shown as the application wrote it, any other in hexadecimal. report: B25
     #[test]
     fn ids_of_prepared_transactions_are_readable() {
         for (data, shown) in [
@@ -161,7 +162,7 @@ mod tests {
             ("0x6F7", "0x6F7"),
             ("", ""),
         ] {
-            assert_eq!(readable(data), shown);
+            assert_eq!(decode_xid(data), shown);
         }
     }
 }

@@ -1,8 +1,9 @@
-//! The guard inside a server, as it is named and told there; `guard.sql` of the sidecar is what it does.
+//! Names and statements for the guard that runs inside a server. The sidecar's `guard.sql` implements the guard.
 //!
-//! It and the sidecar show each other their state by locks, since nothing can be written on a server that is read-only: `bloodraven.lease`
-//! is held by a running sidecar, `bloodraven.guard` by the run of the event that watches, `bloodraven.fenced` by the same run while its
-//! fence stands, and `bloodraven.anew` by a sidecar that wants another run in its place.
+//! A read-only server accepts no writes, so the guard and the sidecar signal their state with user-level locks. A
+//! running sidecar holds `bloodraven.lease`. The running guard event holds `bloodraven.guard`, and also
+//! `bloodraven.fenced` while its fence is in effect. A sidecar holds `bloodraven.anew` to have the running event
+//! replaced by a new execution.
 
 use std::time::{Duration, Instant};
 
@@ -13,30 +14,30 @@ pub const GUARD_SCHEMA: &str = "bloodraven";
 /// The guard's event.
 pub const GUARD_EVENT: &str = "lease_guard";
 
-/// Lets the event scheduler begin anew, which gives back the locks that it holds. One statement, so that it is never left off.
-pub(crate) const EVENTS_ANEW: &str = "SET GLOBAL event_scheduler = OFF, GLOBAL event_scheduler = ON;";
+/// Restarts the event scheduler, which releases its locks. A single statement, so that the scheduler is never left off.
+pub(crate) const RESTART_EVENT_SCHEDULER: &str = "SET GLOBAL event_scheduler = OFF, GLOBAL event_scheduler = ON;";
 
-/// What a controller asks of the guard: whether its event is switched on, the scheduler too, whether a sidecar holds its lock, and whether
-/// it watches. An event of another schema or status is none, and one that the account may not see is none either. A read-only server starts
-/// no events; it starts them as soon as it is opened. The event of an older release has no run that lasts, but leaves the time of its last
-/// one.
+/// Builds the query for the guard's state: whether its event is enabled, the scheduler is on, a sidecar holds its lock,
+/// and the guard is watching. An event that is in another schema, is not enabled, or is invisible to the account counts
+/// as missing. A read-only server counts as watched: it starts no events, but does so as soon as it becomes writable.
+/// The event of an older release does not run continuously, so its last execution time is checked instead.
 pub(crate) fn observation() -> String {
     format!(
         "SELECT COUNT(*) AS event_enabled, @@GLOBAL.event_scheduler = 'ON' AS scheduler_on, \
          IS_USED_LOCK('{GUARD_LOCK}') IS NOT NULL AS lock_held, \
          @@GLOBAL.read_only = 1 OR IS_USED_LOCK('bloodraven.guard') IS NOT NULL OR COALESCE(MAX(event_definition NOT LIKE '%bloodraven.guard%' \
-         AND COALESCE(TIMESTAMPDIFF(SECOND, CONVERT_TZ(last_executed, time_zone, '+00:00'), UTC_TIMESTAMP()), 0) <= {LATELY}), 0) AS watches \
+         AND COALESCE(TIMESTAMPDIFF(SECOND, CONVERT_TZ(last_executed, time_zone, '+00:00'), UTC_TIMESTAMP()), 0) <= {MAX_EVENT_AGE_SECONDS}), 0) AS watches \
          FROM information_schema.events \
          WHERE event_schema = '{GUARD_SCHEMA}' AND event_name = '{GUARD_EVENT}' AND status = 'ENABLED'"
     )
 }
 
-/// How many seconds ago an event that is due each second may have run last.
-const LATELY: u32 = 5;
+/// Maximum age, in seconds, of the last execution of an event that is scheduled every second.
+const MAX_EVENT_AGE_SECONDS: u32 = 5;
 
-/// Tells the guard for how long writes are still allowed. It takes the lesser of both figures: this statement may be late, and the server's
-/// clock may be stepped back.
-pub(crate) fn told(left: Duration, ends_at: i128) -> String {
+/// Builds the statement that reports to the guard how long writes remain allowed. The guard uses whichever of `left`
+/// and `ends_at` expires first, because this statement may be delayed and the server's clock may be stepped back.
+pub(crate) fn renewal_statement(left: Duration, ends_at: i128) -> String {
     format!(
         "SET SESSION sql_log_bin = 0, SESSION lock_wait_timeout = 1, SESSION innodb_lock_wait_timeout = 1; \
          INSERT INTO {GUARD_SCHEMA}.lease (id, server_uuid, renewals, left_ms, ends_at) \
@@ -46,17 +47,18 @@ pub(crate) fn told(left: Duration, ends_at: i128) -> String {
     )
 }
 
-/// What the server's clock said, in microseconds since 1970, and when that was known here.
+/// A reading of the server's clock, in microseconds since the Unix epoch, and the local time at which it arrived.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ServerClock {
-    pub(crate) said: i64,
-    pub(crate) answered: Instant,
+    pub(crate) reading: i64,
+    pub(crate) received_at: Instant,
 }
 
 impl ServerClock {
-    /// What it says after `left`, or a little less: it had gone on when its answer came.
+    /// Returns a lower bound for the server's clock once `left` has passed. The clock had already advanced when the
+    /// reading arrived.
     pub(crate) fn after(self, left: Duration) -> i128 {
         let micros = |span: Duration| i128::try_from(span.as_micros()).unwrap_or(i128::MAX / 4);
-        i128::from(self.said) + micros(self.answered.elapsed()) + micros(left)
+        i128::from(self.reading) + micros(self.received_at.elapsed()) + micros(left)
     }
 }

@@ -1,31 +1,32 @@
-//! Host names and addresses as administrators write them, and as the resolver, the server and certificates want them (report B72).
+//! Parses host names and IP addresses, and normalizes them for the resolver, the server and certificate checks (report
+//! B72).
 
 use std::fmt;
 use std::net::Ipv6Addr;
 
-/// The longest host that `SOURCE_HOST` takes.
+/// Maximum length of `SOURCE_HOST`, in bytes.
 const MAX_LENGTH: usize = 255;
 
 /// A host name or an IP address, without a port.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Host(String);
 
-/// The text is no host that may be used.
+/// A host is malformed or not allowed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the host {text:?} cannot be used: {why}")]
 pub struct InvalidHost {
-    /// The text.
+    /// The rejected input.
     pub text: String,
-    /// What is wrong with it.
+    /// The reason for the rejection.
     pub why: &'static str,
 }
 
 impl Host {
-    /// Reads a name, with or without a trailing dot, an IPv4 address, or an IPv6 address with or without brackets.
+    /// Parses a host name with an optional trailing dot, an IPv4 address, or an IPv6 address with optional brackets.
     ///
     /// # Errors
     ///
-    /// When the text is empty, too long, or has something in it that belongs to a URL or to a host and port.
+    /// Fails if `text` is empty or too long, or contains a port or URL syntax.
     pub fn parse(text: &str) -> Result<Self, InvalidHost> {
         let invalid = |why| InvalidHost {
             text: text.to_owned(),
@@ -35,9 +36,9 @@ impl Host {
             Some(rest) => {
                 let inner = rest
                     .strip_suffix(']')
-                    .ok_or_else(|| invalid("the bracket is not closed at its end"))?;
+                    .ok_or_else(|| invalid("it must end with a closing bracket"))?;
                 if !is_ipv6(inner) {
-                    return Err(invalid("only an IPv6 address stands in brackets"));
+                    return Err(invalid("only an IPv6 address may be enclosed in brackets"));
                 }
                 inner
             }
@@ -47,10 +48,12 @@ impl Host {
             return Err(invalid("it is empty"));
         }
         if bare.len() > MAX_LENGTH {
-            return Err(invalid("it has more than 255 bytes"));
+            return Err(invalid("it is longer than 255 bytes"));
         }
         if bare.contains(':') && !is_ipv6(bare) {
-            return Err(invalid("it is no IPv6 address, and the port stands elsewhere"));
+            return Err(invalid(
+                "it contains a colon but is not an IPv6 address; set the port separately",
+            ));
         }
         if !is_ipv6(bare)
             && !bare
@@ -58,24 +61,25 @@ impl Host {
                 .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
         {
             return Err(invalid(
-                "a name consists of ASCII letters, digits, hyphens, underscores and dots",
+                "a host name may contain only ASCII letters, digits, hyphens, underscores and dots",
             ));
         }
         Ok(Self(bare.to_owned()))
     }
 
-    /// For the resolver and for `SOURCE_HOST`: no brackets; a trailing dot stays, since it keeps search domains out.
+    /// Returns the form for the resolver and `SOURCE_HOST`: without brackets, but with any trailing dot, which disables
+    /// search domains.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// For comparing with a certificate: no trailing dot, lower case.
+    /// Returns the form to match against a certificate: lowercase, without a trailing dot.
     pub fn certificate_name(&self) -> String {
         self.0.strip_suffix('.').unwrap_or(&self.0).to_ascii_lowercase()
     }
 }
 
-/// For messages, before a port: an IPv6 address has brackets.
+/// Formats the host so that a port can follow: an IPv6 address is enclosed in brackets.
 impl fmt::Display for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.contains(':') {
@@ -86,26 +90,26 @@ impl fmt::Display for Host {
     }
 }
 
-/// Whether it is an IPv6 address, possibly with a zone such as `%eth0`.
+/// Whether `text` is an IPv6 address, optionally with a zone such as `%eth0`.
 fn is_ipv6(text: &str) -> bool {
-    let (address, zone_is_fine) = match text.split_once('%') {
+    let (address, is_zone_valid) = match text.split_once('%') {
         Some((address, zone)) => {
-            let fine = !zone.is_empty()
+            let is_valid = !zone.is_empty()
                 && zone
                     .bytes()
                     .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
-            (address, fine)
+            (address, is_valid)
         }
         None => (text, true),
     };
-    zone_is_fine && address.parse::<Ipv6Addr>().is_ok()
+    is_zone_valid && address.parse::<Ipv6Addr>().is_ok()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Hosts are taken as administrators write them, brackets and trailing dots included; `report: B72`.
+    /// All common spellings of a host are accepted, including brackets and trailing dots; `report: B72`.
     #[test]
     fn hosts_in_every_spelling() {
         for (text, resolver, shown, certificate) in [
@@ -135,7 +139,7 @@ mod tests {
         }
     }
 
-    /// What is no host is refused before it reaches a resolver or a statement; `report: B72`.
+    /// An invalid host is rejected before it reaches a resolver or a statement; `report: B72`.
     #[test]
     fn what_is_no_host_is_refused() {
         let long = "a".repeat(256);

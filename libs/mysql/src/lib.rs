@@ -1,36 +1,39 @@
-//! The [`Database`](bloodraven_ports::Database) port over `mysql_async`: one pinned connection for each session.
+//! Implements the [`Database`](bloodraven_ports::Database) port with `mysql_async`, using one connection per session.
 //!
 //! ```text
 //! MysqlDatabase ─opens─► MysqlSession ─requests─► worker (owns the connection) ──► server
-//!                                                   └─ timeout, loss, cancellation ─► settle: side connection, KILL, seen gone
+//!                                                   └─ timeout, loss, cancellation ─► settle: KILL and confirm
 //! ```
 //!
-//! # Nothing is abandoned
+//! # Cancellation
 //!
-//! A statement is sent by a task that owns the connection, never by the caller's future. When the statement takes too
-//! long, when its connection breaks, or when the caller drops its future in the middle, that task opens another
-//! connection with the same account, kills the session by its id and waits until it is gone. So a statement that the
-//! caller has given up cannot take effect later, unless the answer was
-//! [`DatabaseError::Unsettled`](bloodraven_ports::DatabaseError::Unsettled). (A task ends with its runtime: a process
-//! that exits leaves its statement to the server, where locks are waited for one second at most.)
+//! Statements are sent by a task that owns the connection, never by the caller's future. If a statement times out, its
+//! connection breaks, or the caller drops its future, the task opens a second connection with the same account, kills
+//! the session by ID and waits until the session is gone. A cancelled statement therefore cannot take effect later,
+//! unless the result was [`DatabaseError::Unsettled`](bloodraven_ports::DatabaseError::Unsettled). The task stops with
+//! its runtime, so a process that exits leaves its statement running on the server, where lock waits are limited to one
+//! second.
 //!
-//! Connection ids start anew when a server restarts, and an address can lead to another server tomorrow. So each session
-//! holds a user-level lock named after a UUID that the server made for it: it is that lock, on a server with the same
-//! `server_uuid`, that tells whether the session still exists.
+//! Connection IDs are reused after a server restart, and an address may later point to a different server. Each session
+//! therefore holds a user-level lock named after a server-generated UUID. The session exists as long as that lock is
+//! held on a server with the same `server_uuid`.
 //!
 //! # Session settings
 //!
-//! `lock_wait_timeout` is 1 second for the whole session, so that a fence is one round trip; `max_execution_time` is 0,
-//! so that a server-wide limit does not end a wait; `sql_mode` is empty, so that quoting means what we think it means.
+//! `lock_wait_timeout` is 1 second for the whole session, so that a fence takes a single round trip.
+//! `max_execution_time` is 0, so that a server-wide limit does not interrupt a wait. `sql_mode` is empty, so that
+//! quoting is predictable.
 //!
 //! # Privileges of the controllers' account
 //!
-//! `PROCESS`, `CONNECTION_ADMIN`, `SYSTEM_VARIABLES_ADMIN`, `REPLICATION CLIENT`, `REPLICATION_SLAVE_ADMIN`, `RELOAD`
-//! (for `RESET REPLICA ALL`) and `SELECT` on `performance_schema`; besides `SERVICE_CONNECTION_ADMIN` for the administrative
-//! port, and `SYSTEM_USER` if sessions of accounts that have it are to be ended. Without `PROCESS` the sessions of others
-//! are invisible. The pre-checks of a planned failover name what is missing; they use `XA_RECOVER_ADMIN` to see prepared
-//! transactions, and `EVENT` to see events, which together with `SET_ANY_DEFINER` (`SET_USER_ID` before 8.2) enables them on a new primary. Replacing a site's data
-//! takes `CLONE_ADMIN` there and `SESSION_VARIABLES_ADMIN`, and `BACKUP_ADMIN` for the replication account where it comes from.
+//! The account needs `PROCESS`, `CONNECTION_ADMIN`, `SYSTEM_VARIABLES_ADMIN`, `REPLICATION CLIENT`,
+//! `REPLICATION_SLAVE_ADMIN`, `RELOAD` (for `RESET REPLICA ALL`) and `SELECT` on `performance_schema`. It also needs
+//! `SERVICE_CONNECTION_ADMIN` to use the administrative port, and `SYSTEM_USER` to kill sessions of accounts that have
+//! that privilege. Without `PROCESS`, other accounts' sessions are invisible. The pre-checks of a planned failover
+//! report missing privileges. They use `XA_RECOVER_ADMIN` to list prepared transactions and `EVENT` to list events.
+//! Enabling events on a new primary requires `EVENT` and `SET_ANY_DEFINER` (`SET_USER_ID` before 8.2). A clone requires
+//! `CLONE_ADMIN` and `SESSION_VARIABLES_ADMIN` on the recipient, and `BACKUP_ADMIN` for the replication account on the
+//! donor.
 
 mod administrator;
 mod allowed;

@@ -1,12 +1,13 @@
-//! The server beside a sidecar: looked at, fenced, guarded. Nothing here opens it for writes.
+//! Probes, fences and guards the MySQL server next to a sidecar. Nothing in this module makes the server writable.
 //!
 //! ```text
-//! look ── fence ── shut ── guard ── told ── events      connections of their own, so that one that hangs holds up no other
+//! probe ── fence ── shut ── guard ── renewal ── events     separate connections, so that a hung one blocks no other
 //! ```
 //!
-//! The guard's connection holds `GET_LOCK('bloodraven.lease')` with a `wait_timeout` that the caller gives; an EVENT inside mysqld fences
-//! when the lock is free, the server takes writes (X-LEASE-03) and what it was told of the lease has run out (X-LEASE-06). The account
-//! needs `SYSTEM_VARIABLES_ADMIN`, `CONNECTION_ADMIN` and the table that the guard reads, and nothing on other data.
+//! The guard connection holds `GET_LOCK('bloodraven.lease')` with a `wait_timeout` chosen by the caller. An event
+//! inside mysqld fences the server when the lock is free, the server is writable (X-LEASE-03), and the lease time last
+//! reported to the guard has expired (X-LEASE-06). The account needs `SYSTEM_VARIABLES_ADMIN`, `CONNECTION_ADMIN` and
+//! access to the guard's table, but no privileges on other data.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -21,7 +22,7 @@ use tokio::sync::Mutex;
 
 use crate::connector::client_tls;
 use crate::error_text::error_text;
-use crate::guard::{self, EVENTS_ANEW, GUARD_LOCK, ServerClock};
+use crate::guard::{self, GUARD_LOCK, RESTART_EVENT_SCHEDULER, ServerClock};
 use crate::host::Host;
 use crate::login::{self, Attempt};
 use crate::options::ClientTls;
@@ -31,59 +32,59 @@ use crate::semi_sync;
 use crate::version;
 use crate::worker::query;
 
-/// How the server is reached, and with which account.
+/// The address of the local server and the account to use.
 #[derive(Clone, Debug)]
 pub struct LocalOptions {
-    /// The server's Unix socket; else host and port.
+    /// The server's Unix socket. If unset, `host` and `port` are used.
     pub socket: Option<PathBuf>,
-    /// A name or an IP address.
+    /// A host name or IP address.
     pub host: String,
-    /// The administrative port where there is one.
+    /// The TCP port: the administrative port, if the server has one.
     pub port: u16,
-    /// Encryption, except over the socket.
+    /// TLS settings. Not used over the socket.
     pub tls: ClientTls,
     /// The sidecar's account.
     pub user: String,
-    /// Its password.
+    /// The password of the sidecar's account.
     pub password: Password,
-    /// How long a look may take, connecting included.
+    /// Timeout for a probe, including the time to connect.
     pub look_timeout: Duration,
-    /// How long a statement that fences may take, connecting included.
+    /// Timeout for a fencing statement, including the time to connect.
     pub fence_timeout: Duration,
-    /// The file with mysqld's process id; without it the process is never taken for gone, nor killed.
+    /// mysqld's PID file. Without it, the process is never considered exited and is never killed.
     pub pid_file: Option<PathBuf>,
 }
 
-/// The server beside the sidecar.
+/// The MySQL server next to the sidecar.
 #[derive(Debug)]
 pub struct LocalServer {
     options: LocalOptions,
     process: ServerProcess,
     clock: std::sync::Mutex<Option<ServerClock>>,
-    /// How the server has refused the latest login.
+    /// The error from the most recent login, if the server rejected it.
     refusal: std::sync::Mutex<Option<String>>,
-    look: Mutex<Option<Conn>>,
+    probe: Mutex<Option<Conn>>,
     fence: Mutex<Option<Conn>>,
     shut: Mutex<Option<Conn>>,
     guard: Mutex<Option<Conn>>,
-    told: Mutex<Option<Conn>>,
+    renewal: Mutex<Option<Conn>>,
     events: Mutex<Option<Conn>>,
 }
 
 impl LocalDatabase for LocalServer {
     async fn look(&self) -> Result<LocalLook, LocalError> {
-        const LOOK: &str = "SELECT @@server_uuid AS server_uuid, @@GLOBAL.offline_mode AS offline_mode, \
+        const QUERY: &str = "SELECT @@server_uuid AS server_uuid, @@GLOBAL.offline_mode AS offline_mode, \
                             NOT (@@GLOBAL.read_only = 1 AND @@GLOBAL.super_read_only = 1) AND NOT (@@GLOBAL.read_only = 1 AND @@GLOBAL.offline_mode = 1 \
                             AND IS_USED_LOCK('bloodraven.clone') IS NOT NULL) AS writable, \
                             IS_USED_LOCK('bloodraven.guard') IS NOT NULL AS guard_watches, \
                             IS_USED_LOCK('bloodraven.fenced') IS NOT NULL AS guard_has_fenced, \
                             TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) AS clock";
-        let answer = self.run(&self.look, LOOK, LOOK, self.options.look_timeout).await?;
+        let answer = self.run(&self.probe, QUERY, QUERY, self.options.look_timeout).await?;
         let read = || {
             let row = only_row(&answer, 0)?;
             let clock = ServerClock {
-                said: column(row, "clock")?,
-                answered: Instant::now(),
+                reading: column(row, "clock")?,
+                received_at: Instant::now(),
             };
             *self.clock.lock().unwrap_or_else(PoisonError::into_inner) = Some(clock);
             Ok(LocalLook {
@@ -99,8 +100,8 @@ impl LocalDatabase for LocalServer {
 
     async fn fence(&self) -> Result<(), LocalError> {
         const FENCE: &str = "SET GLOBAL super_read_only = ON";
-        let scheduler = if self.events_are_on(&self.fence).await? {
-            EVENTS_ANEW
+        let scheduler = if self.is_event_scheduler_on(&self.fence).await? {
+            RESTART_EVENT_SCHEDULER
         } else {
             ""
         };
@@ -114,7 +115,7 @@ impl LocalDatabase for LocalServer {
         const OFFLINE: &str = "SET GLOBAL offline_mode = ON";
         let text = format!("{OFFLINE}; {}", semi_sync::STATEMENT);
         let answer = self.run(&self.shut, &text, OFFLINE, self.options.fence_timeout).await?;
-        let found = semi_sync::both(answer.get(1), answer.get(2)).map_err(LocalError::Silent)?;
+        let found = semi_sync::parse_state(answer.get(1), answer.get(2)).map_err(LocalError::Silent)?;
         Ok(found.source.map(|source| SemiSyncWaits {
             enabled: source.enabled,
             waiting: source.waiting,
@@ -154,40 +155,40 @@ impl LocalDatabase for LocalServer {
     async fn tell_guard(&self, left: Duration) -> Result<(), LocalError> {
         const TELL: &str = "INSERT INTO bloodraven.lease";
         let clock = *self.clock.lock().unwrap_or_else(PoisonError::into_inner);
-        let clock = clock.ok_or_else(|| LocalError::Silent("the server's clock was not read yet".to_owned()))?;
-        let text = guard::told(left, clock.after(left));
-        self.run(&self.told, &text, TELL, self.options.look_timeout)
+        let clock = clock.ok_or_else(|| LocalError::Silent("the server's clock has not been read yet".to_owned()))?;
+        let text = guard::renewal_statement(left, clock.after(left));
+        self.run(&self.renewal, &text, TELL, self.options.look_timeout)
             .await
             .map(drop)
     }
 
     async fn let_guard_fence(&self) -> Result<(), LocalError> {
         const RELEASE: &str = "DO RELEASE_LOCK('bloodraven.lease')";
-        let (told, released) = tokio::join!(
+        let (notified, released) = tokio::join!(
             self.tell_guard(Duration::ZERO),
             self.run(&self.guard, RELEASE, RELEASE, self.options.look_timeout)
         );
-        // A guard that cannot be told finds its lock free.
-        drop(told);
+        // Even if the lease table could not be updated, the guard sees that the lock is free.
+        drop(notified);
         released.map(drop)
     }
 
     async fn restart_events(&self) -> Result<(), LocalError> {
-        // Held for as long as it takes until the event has fired once.
+        // Hold the lock long enough for the event to fire once.
         let text = format!(
-            "SELECT GET_LOCK('bloodraven.anew', 0); {EVENTS_ANEW} DO SLEEP(1.2); DO RELEASE_LOCK('bloodraven.anew')"
+            "SELECT GET_LOCK('bloodraven.anew', 0); {RESTART_EVENT_SCHEDULER} DO SLEEP(1.2); DO RELEASE_LOCK('bloodraven.anew')"
         );
-        if !self.events_are_on(&self.events).await? {
+        if !self.is_event_scheduler_on(&self.events).await? {
             return Ok(());
         }
-        self.run(&self.events, &text, EVENTS_ANEW, self.options.fence_timeout)
+        self.run(&self.events, &text, RESTART_EVENT_SCHEDULER, self.options.fence_timeout)
             .await
             .map(drop)
     }
 
     async fn missing_privileges(&self) -> Result<Vec<&'static str>, LocalError> {
         const SHOW: &str = "SHOW GRANTS";
-        let answer = self.run(&self.look, SHOW, SHOW, self.options.look_timeout).await?;
+        let answer = self.run(&self.probe, SHOW, SHOW, self.options.look_timeout).await?;
         let grants: Vec<String> = answer
             .into_iter()
             .flatten()
@@ -215,39 +216,39 @@ impl LocalDatabase for LocalServer {
 }
 
 impl LocalServer {
-    /// Nothing is connected yet.
+    /// Creates the adapter. Connections are opened on first use.
     pub fn new(options: LocalOptions) -> Self {
         Self {
             process: ServerProcess::new(options.pid_file.clone()),
             options,
             clock: std::sync::Mutex::default(),
             refusal: std::sync::Mutex::default(),
-            look: Mutex::default(),
+            probe: Mutex::default(),
             fence: Mutex::default(),
             shut: Mutex::default(),
             guard: Mutex::default(),
-            told: Mutex::default(),
+            renewal: Mutex::default(),
             events: Mutex::default(),
         }
     }
 
-    /// Sends it once more with the names of the old plugins where the server does not know those of the others.
+    /// Sets semi-sync variables. If the server does not know them, retries with the names of the old plugins.
     async fn set_semi_sync(&self, statement: &'static str) -> Result<(), LocalError> {
         let limit = self.options.fence_timeout;
         match self.run(&self.shut, statement, statement, limit).await {
             Err(LocalError::Refused {
                 code: UNKNOWN_VARIABLE, ..
             }) => {
-                let old = semi_sync::in_old_names(statement);
+                let old = semi_sync::with_legacy_names(statement);
                 self.run(&self.shut, &old, statement, limit).await.map(drop)
             }
             outcome => outcome.map(drop),
         }
     }
 
-    async fn events_are_on(&self, slot: &Mutex<Option<Conn>>) -> Result<bool, LocalError> {
-        const LOOK: &str = "SELECT @@GLOBAL.event_scheduler = 'ON' AS is_on";
-        let answer = self.run(slot, LOOK, LOOK, self.options.look_timeout).await?;
+    async fn is_event_scheduler_on(&self, slot: &Mutex<Option<Conn>>) -> Result<bool, LocalError> {
+        const QUERY: &str = "SELECT @@GLOBAL.event_scheduler = 'ON' AS is_on";
+        let answer = self.run(slot, QUERY, QUERY, self.options.look_timeout).await?;
         only_row(&answer, 0)
             .and_then(|row| column(row, "is_on"))
             .map_err(LocalError::Silent)
@@ -261,7 +262,8 @@ impl LocalServer {
         timeout: Duration,
     ) -> Result<crate::rows::Answer, LocalError> {
         let sent = async {
-            // An earlier call on this connection has the same timeout; a connection whose call is given up is closed, not reused.
+            // The wait for the mutex is bounded, because an earlier call on this connection has the same timeout. The
+            // connection is taken out of its slot, so that a cancelled call closes it instead of leaving it for reuse.
             let mut slot = slot.lock().await;
             let kept = slot.take();
             let was_kept = kept.is_some();
@@ -270,9 +272,9 @@ impl LocalServer {
                 None => self.connect().await?,
             };
             let mut outcome = query(&mut connection, text).await;
-            // The server ends a session that has been idle for a while, and a fence has no time for another attempt. Each of these
-            // statements may be carried out twice.
-            if was_kept && outcome.as_ref().is_err_and(ends_session) {
+            // The server closes idle sessions, and a fence cannot wait for a later attempt, so reconnect and retry now.
+            // All statements sent here are safe to execute twice.
+            if was_kept && outcome.as_ref().is_err_and(is_session_lost) {
                 connection = self.connect().await?;
                 outcome = query(&mut connection, text).await;
             }
@@ -294,7 +296,9 @@ impl LocalServer {
         };
         match tokio::time::timeout(timeout, sent).await {
             Ok(outcome) => outcome,
-            Err(_) => Err(LocalError::Silent(format!("no answer to {shown:?} within {timeout:?}"))),
+            Err(_) => Err(LocalError::Silent(format!(
+                "no response to {shown:?} within {timeout:?}"
+            ))),
         }
     }
 
@@ -319,28 +323,28 @@ impl LocalServer {
                     .ssl_opts(client_tls(&options.tls, &host))
             }
         };
-        let connected = Conn::new(builder).await.map_err(login::outcome);
-        let mut connection = connected.map_err(|error| self.unconnected(error))?;
-        // The empty mode makes quoting mean what we think it means; a look may come late without ending the session.
+        let connected = Conn::new(builder).await.map_err(login::normalize_error);
+        let mut connection = connected.map_err(|error| self.connect_error(error))?;
+        // An empty `sql_mode` makes quoting predictable. `wait_timeout` keeps the session open if a probe is late.
         let settings = "SET SESSION sql_mode = '', SESSION autocommit = 1, SESSION wait_timeout = 60, \
                         SESSION max_execution_time = 0";
         match connection.query_drop(settings).await {
             Ok(()) => {
-                self.note_refusal(None);
-                // Seen now, so that its end can be told from a process that cannot be seen.
+                self.record_refusal(None);
+                // Record the process now, to distinguish a later exit from a process that was never visible.
                 self.process.running();
                 Ok(connection)
             }
             Err(mysql_async::Error::Server(refusal)) => {
-                let unsupported = version::ask_unsupported(&mut connection).await;
-                Err(self.refused(&refusal, unsupported))
+                let unsupported = version::query_unsupported(&mut connection).await;
+                Err(self.login_error(&refusal, unsupported))
             }
             Err(error) => Err(LocalError::Silent(error.to_string())),
         }
     }
 
-    /// A login that the server refuses, with the account and the place that it was tried at.
-    fn refused(&self, refusal: &ServerError, unsupported: Option<String>) -> LocalError {
+    /// Builds the error for a rejected login, naming the account and the address.
+    fn login_error(&self, refusal: &ServerError, unsupported: Option<String>) -> LocalError {
         let options = &self.options;
         let (place, attempt) = match &options.socket {
             Some(socket) => (socket.display().to_string(), Attempt::by_socket(&options.user)),
@@ -349,9 +353,9 @@ impl LocalServer {
                 (format!("{}:{}", options.host, options.port), attempt)
             }
         };
-        let why = unsupported.unwrap_or_else(|| login::told(refusal, &attempt));
+        let why = unsupported.unwrap_or_else(|| login::explain(refusal, &attempt));
         let detail = format!("{} at {place}: {why}", options.user);
-        self.note_refusal(Some(detail.clone()));
+        self.record_refusal(Some(detail.clone()));
         LocalError::Refused {
             statement: LocalError::LOGIN,
             code: refusal.code,
@@ -359,53 +363,51 @@ impl LocalServer {
         }
     }
 
-    /// Says once why the server cannot be used, and when it can again: until then nothing keeps the guard from fencing it.
-    fn note_refusal(&self, refusal: Option<String>) {
+    /// Logs each new login error once, and logs the recovery. While logins fail, nothing stops the guard from fencing
+    /// the server.
+    fn record_refusal(&self, refusal: Option<String>) {
         let mut known = self.refusal.lock().unwrap_or_else(PoisonError::into_inner);
         match &refusal {
             Some(error) if known.as_ref() != Some(error) => {
-                tracing::warn!(
-                    user = self.options.user,
-                    error,
-                    "the server refuses this sidecar's login"
-                );
+                tracing::warn!(user = self.options.user, error, "MySQL rejects the sidecar's login");
             }
             None if known.is_some() => {
-                tracing::info!(user = self.options.user, "the server takes this sidecar's login again");
+                tracing::info!(user = self.options.user, "MySQL accepts the sidecar's login again");
             }
             Some(_) | None => {}
         }
         *known = refusal;
     }
 
-    /// Why there is no connection. Where no process listens, the server is gone only when its process was seen and has ended.
-    fn unconnected(&self, error: mysql_async::Error) -> LocalError {
+    /// Classifies a connection error. If nothing is listening, the server counts as gone only if its process was seen
+    /// running and has since exited.
+    fn connect_error(&self, error: mysql_async::Error) -> LocalError {
         let no_process_listens = if let mysql_async::Error::Io(mysql_async::IoError::Io(io)) = &error {
             matches!(io.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound)
         } else {
             false
         };
         if let mysql_async::Error::Server(refusal) = error {
-            return self.refused(&refusal, None);
+            return self.login_error(&refusal, None);
         }
         let detail = error_text(&error);
-        if no_process_listens && self.process.has_ended() {
+        if no_process_listens && self.process.has_exited() {
             LocalError::Gone(detail)
         } else {
             LocalError::Silent(detail)
         }
     }
 
-    /// mysqld's process, where the file names one of which anything still runs.
+    /// Returns mysqld's PID if the PID file names a process that still has a running thread.
     pub fn process(&self) -> Option<u32> {
         self.process.running()
     }
 }
 
-/// Whether the session is over: everything but an answer of the server's, and its error that the session was idle for too long.
-const fn ends_session(error: &mysql_async::Error) -> bool {
+/// Whether the error means that the session is closed: any client-side error, or the server's idle timeout.
+const fn is_session_lost(error: &mysql_async::Error) -> bool {
     match error {
-        mysql_async::Error::Server(error) => error.code == IDLE_FOR_TOO_LONG,
+        mysql_async::Error::Server(error) => error.code == CLIENT_INTERACTION_TIMEOUT,
         mysql_async::Error::Driver(_)
         | mysql_async::Error::Io(_)
         | mysql_async::Error::Other(_)
@@ -417,4 +419,4 @@ const fn ends_session(error: &mysql_async::Error) -> bool {
 const UNKNOWN_VARIABLE: u16 = 1193;
 
 /// `ER_CLIENT_INTERACTION_TIMEOUT`.
-const IDLE_FOR_TOO_LONG: u16 = 4031;
+const CLIENT_INTERACTION_TIMEOUT: u16 = 4031;

@@ -1,15 +1,15 @@
-//! Why a server refuses a login, in words that say what to do.
+//! Explains why a server rejected a login, and how to fix it.
 
 use mysql_async::{DriverError, Error, ServerError};
 
 use crate::options::ClientTls;
 
-/// `CR_AUTH_PLUGIN_CANNOT_LOAD`: so MySQL's own client says it.
+/// `CR_AUTH_PLUGIN_CANNOT_LOAD`, the error that MySQL's own client reports.
 const UNKNOWN_PLUGIN: u16 = 2059;
 
-/// What a failed login comes to. A server that asks for a way to authenticate that this client does not have has answered: it names any of its
-/// plugins when there is no such account.
-pub(crate) fn outcome(error: Error) -> Error {
+/// Converts an unknown authentication plugin into a server error, because the server did respond. For an account that
+/// does not exist, the server may request any of its plugins.
+pub(crate) fn normalize_error(error: Error) -> Error {
     let Error::Driver(DriverError::UnknownAuthPlugin { name }) = error else {
         return error;
     };
@@ -20,72 +20,82 @@ pub(crate) fn outcome(error: Error) -> Error {
     })
 }
 
-/// Who was refused, and what it had to show. The server gives one error for a wrong password and for a missing certificate.
+/// Context for explaining a rejected login. The server returns the same error for a wrong password and for a missing
+/// client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Attempt {
     user: String,
-    /// What became of the client certificate, as the end of a sentence.
+    /// The state of the client certificate, worded as the end of a sentence.
     certificate: String,
-    /// What tells a wrong password from a missing certificate.
-    way: String,
+    /// The command or query that distinguishes a wrong password from a missing certificate.
+    diagnostic: String,
 }
 
-/// What tells them apart for the reader of a status or a log.
+/// The diagnostic command suggested in statuses and logs.
 const DOCTOR: &str = "kubectl bloodraven doctor GROUP --user ADMINISTRATOR";
 
 impl Attempt {
-    /// A login over TCP. `section` has the encryption in the program's configuration; without one no certificate can be configured, and it is
-    /// kubectl's plugin that logs in: who may not has no `doctor` either.
+    /// Describes a login over TCP. `section` is the TLS section of the component's configuration. `None` means that the
+    /// kubectl plugin is logging in: it has no certificate setting, and a user who cannot log in cannot run `doctor`
+    /// either.
     pub(crate) fn new(user: &str, tls: &ClientTls, section: Option<&str>) -> Self {
         let certificate = match (&tls.certificate, section) {
-            (Some((file, _)), _) => format!("and {} is none that it takes", file.display()),
+            (Some((file, _)), _) => format!("and the server does not accept {}", file.display()),
             (None, Some(section)) => {
                 format!("and none is configured: set {section}.cert-file and {section}.key-file")
             }
-            (None, None) => "and this program shows none".to_owned(),
+            (None, None) => "and this client does not present one".to_owned(),
         };
-        let way = match section {
+        let diagnostic = match section {
             Some(_) => DOCTOR.to_owned(),
             None => format!("SELECT host, ssl_type FROM mysql.user WHERE user = '{user}'"),
         };
         let user = user.to_owned();
-        Self { user, certificate, way }
+        Self {
+            user,
+            certificate,
+            diagnostic,
+        }
     }
 
-    /// A login over a Unix socket, which has no encryption and so no certificate.
+    /// Describes a login over a Unix socket, which does not use TLS and so has no client certificate.
     pub(crate) fn by_socket(user: &str) -> Self {
         Self {
             user: user.to_owned(),
-            certificate: "which no client can over a socket: ALTER USER … REQUIRE NONE".to_owned(),
-            way: DOCTOR.to_owned(),
+            certificate: "which cannot be presented over a socket: run ALTER USER … REQUIRE NONE".to_owned(),
+            diagnostic: DOCTOR.to_owned(),
         }
     }
 }
 
-/// The server's message, with what it leaves open.
-pub(crate) fn told(refusal: &ServerError, attempt: &Attempt) -> String {
+/// Returns the server's error message, followed by the possible causes and the fix.
+pub(crate) fn explain(refusal: &ServerError, attempt: &Attempt) -> String {
     let advice = match refusal.code {
         1045 => {
-            let Attempt { user, certificate, way } = attempt;
+            let Attempt {
+                user,
+                certificate,
+                diagnostic,
+            } = attempt;
             return format!(
-                "{} (the password is wrong, or no account {user} may come from here, or it has to show a client certificate, REQUIRE X509, \
-                 {certificate}; {way} tells which)",
+                "{} (the password is wrong, or no account {user} may connect from this host, or it requires a client certificate (REQUIRE X509), \
+                 {certificate}; to find out which, run {diagnostic})",
                 refusal.message
             );
         }
-        1130 => "no account may come from here",
+        1130 => "no account may connect from this host",
         1524 | UNKNOWN_PLUGIN => {
             return format!(
-                "{} (no account {} may come from here, which the server does not say plainly, or it authenticates in another way: set that to \
+                "{} (either no account {} may connect from this host, or it uses an unsupported authentication plugin: change the plugin to \
                  caching_sha2_password)",
                 refusal.message, attempt.user
             );
         }
         1820 | 1862 => {
-            "its password has expired: ALTER USER … IDENTIFIED BY … PASSWORD EXPIRE NEVER sets one that stays"
+            "the password has expired: set a new one with ALTER USER … IDENTIFIED BY … PASSWORD EXPIRE NEVER"
         }
-        3118 => "ALTER USER … ACCOUNT UNLOCK",
-        3159 => "the server takes encrypted connections only",
+        3118 => "run ALTER USER … ACCOUNT UNLOCK",
+        3159 => "the server accepts only encrypted connections",
         _ => return refusal.message.clone(),
     };
     format!("{} ({advice})", refusal.message)
@@ -105,22 +115,23 @@ mod tests {
             message: "no".to_owned(),
             state: "28000".to_owned(),
         };
-        told(&refusal, attempt)
+        explain(&refusal, attempt)
     }
 
-    /// A wrong password or missing certificate, an expired password, a locked account and an unknown plugin are told in words of their own.
+    /// A wrong password or missing certificate, an expired password, a locked account and an unknown plugin each get a
+    /// distinct message.
     #[test]
     fn refusals_are_told_apart() {
         let attempt = Attempt::new("fence", &ClientTls::default(), Some("sidecar.tls"));
-        let told: BTreeSet<String> = [1045, 1130, 1862, 3118, UNKNOWN_PLUGIN]
+        let messages: BTreeSet<String> = [1045, 1130, 1862, 3118, UNKNOWN_PLUGIN]
             .map(|code| refused(code, &attempt))
             .into();
-        assert_eq!(told.len(), 5, "{told:#?}");
+        assert_eq!(messages.len(), 5, "{messages:#?}");
         assert_eq!(refused(1820, &attempt), refused(1862, &attempt));
     }
 
-    /// Where the server does not say whether it misses the password or a certificate, both are named with the command that tells, and whether a
-    /// certificate was shown. To the plugin, which is that command, the query is named.
+    /// Error 1045 names both possible causes, whether a certificate was presented, and the command that finds the
+    /// cause. That command is part of the kubectl plugin, so the plugin itself suggests a query instead.
     #[test]
     fn a_certificate_that_is_missing_or_not_taken() {
         let mut tls = ClientTls::new(TlsMode::Required, None);
@@ -141,7 +152,7 @@ mod tests {
         tls.certificate = Some(("/etc/tls.crt".into(), "/etc/tls.key".into()));
         let with = refused(1045, &Attempt::new("fence", &tls, Some("sidecar.tls")));
         assert!(
-            with.contains("/etc/tls.crt is none that it takes") && !with.contains("cert-file"),
+            with.contains("does not accept /etc/tls.crt") && !with.contains("cert-file"),
             "{with}"
         );
         let by_socket = refused(1045, &Attempt::by_socket("fence"));

@@ -1,4 +1,4 @@
-//! How the adapter connects, and which accounts are not applications.
+//! Connection options, and the accounts that do not count as applications.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,41 +11,42 @@ use bloodraven_types::tls::{ChannelTls, TlsMode};
 pub struct MysqlOptions {
     /// The controllers' account.
     pub user: String,
-    /// Its password.
+    /// The password of the controllers' account.
     pub password: Password,
     /// The account that replicas use to read from their source.
     pub replication_user: String,
-    /// Its password; the server takes 32 characters at most.
+    /// The password of the replication account. The server accepts at most 32 bytes.
     pub replication_password: Password,
-    /// How long connecting and authenticating may take, name resolution included.
+    /// Timeout for name resolution, connecting and authenticating.
     pub connect_timeout: Duration,
     /// How long a statement may take before it is killed.
     pub statement_timeout: Duration,
     /// The connection attribute `program_name`.
     pub program_name: String,
-    /// Encryption of our own connections.
+    /// TLS settings for the adapter's own connections.
     pub tls: ClientTls,
-    /// Encryption between replicas and their source.
+    /// TLS settings for replication channels.
     pub replication_tls: ReplicationTls,
-    /// The hosts that may be connected to, and that replicas may be pointed at.
+    /// The hosts that the adapter may connect to or configure as a replication source.
     pub allowed_hosts: AllowedHosts,
-    /// Whether statements may still be sent. One that may not be is not sent and has no answer.
+    /// Statements are sent only while this process is the leader. Afterwards a statement is not sent and never
+    /// completes.
     pub leadership: Leadership,
 }
 
-/// Encryption of a connection of ours. One over a Unix socket is never encrypted, since it does not leave the machine.
+/// TLS settings for a client connection. A connection over a Unix socket stays on the host and is never encrypted.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ClientTls {
-    /// What is asked of the server.
+    /// The required level of encryption and verification.
     pub mode: TlsMode,
-    /// The authorities' certificates, a PEM file, for the two modes that verify.
+    /// A PEM file of CA certificates, for the two modes that verify the server.
     pub authority: Option<PathBuf>,
-    /// What is shown to a server whose account requires it (`REQUIRE X509`): a certificate and its key, PEM files.
+    /// PEM files of the client certificate and its key, for accounts with `REQUIRE X509`.
     pub certificate: Option<(PathBuf, PathBuf)>,
 }
 
 impl ClientTls {
-    /// Encryption without a certificate of our own.
+    /// Creates settings without a client certificate.
     pub const fn new(mode: TlsMode, authority: Option<PathBuf>) -> Self {
         Self {
             mode,
@@ -55,18 +56,18 @@ impl ClientTls {
     }
 }
 
-/// Encryption of the replicas' connections to their source.
+/// TLS settings for the connection from a replica to its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicationTls {
-    /// What a replica gets that has nothing better already.
+    /// The settings to apply, unless the channel already has stricter ones.
     pub channel: ChannelTls,
-    /// Whether it replaces checks of a replica that are as good: it was configured for replicas, and does not merely follow from how we
-    /// connect ourselves.
+    /// Whether these settings replace a channel's existing settings of the same mode. True if they were configured
+    /// explicitly for replication, false if they were derived from the client settings.
     pub replaces_equal_checks: bool,
 }
 
 impl ReplicationTls {
-    /// What is configured for replicas.
+    /// Creates settings that were configured explicitly for replication.
     pub const fn configured(channel: ChannelTls) -> Self {
         Self {
             channel,
@@ -75,7 +76,7 @@ impl ReplicationTls {
     }
 }
 
-/// Encrypted, without a look at the source's certificate: every server can do that.
+/// Encrypts without verifying the source's certificate, which works with every server.
 impl Default for ReplicationTls {
     fn default() -> Self {
         Self {
@@ -101,7 +102,7 @@ format!("the replication password is longer than the {MAX_SOURCE_PASSWORD} bytes
 })
     }
 
-    /// Options for the two accounts, all else as by default: 2 s to connect, 5 s for a statement, every host.
+    /// Creates options with the defaults: a 2 s connect timeout, a 5 s statement timeout, and all hosts allowed.
     pub fn new(
         user: impl Into<String>,
         password: Password,

@@ -1,25 +1,25 @@
-//! The process of the server beside a sidecar, as far as it can be seen from there.
+//! Tracks the mysqld process next to a sidecar, as far as it is visible to the sidecar.
 //!
-//! A sidecar in a container of its own sees other processes under the same numbers, or none. So a process counts as ended only when it
-//! was seen to run before: a connection that is refused says no more than that no process listens.
+//! A sidecar in a separate PID namespace sees a different process under mysqld's PID, or none. A process therefore
+//! counts as exited only if it was previously seen running. A refused connection proves only that nothing is listening.
 
 use std::fs;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
-/// Follows the process that a server writes the number of into its file.
+/// Tracks the process named in the server's PID file.
 #[derive(Debug)]
 pub(crate) struct ServerProcess {
     pid_file: Option<PathBuf>,
-    /// The one that was seen running last.
+    /// The process most recently seen running.
     seen: Mutex<Option<Process>>,
 }
 
-/// A process; its number may be another one's after its end.
+/// Identifies a process. The PID alone is not enough, because it can be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Process {
     pid: u32,
-    /// When it was started, by the kernel's own count.
+    /// The start time, in clock ticks since boot.
     started: u64,
 }
 
@@ -31,12 +31,12 @@ impl ServerProcess {
         }
     }
 
-    /// The process, where the file names one of which anything still runs.
+    /// Returns the PID from the PID file if that process is mysqld and any of its threads is still running.
     pub(crate) fn running(&self) -> Option<u32> {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let text = fs::read_to_string(self.pid_file.as_ref()?).ok()?;
         let pid = text.trim().parse().ok()?;
-        let stat = Stat::read(pid).filter(|stat| stat.runs)?;
+        let stat = Stat::read(pid).filter(|stat| stat.is_running)?;
         let process = Process {
             pid,
             started: stat.started,
@@ -48,26 +48,26 @@ impl ServerProcess {
         Some(pid)
     }
 
-    /// Whether a process that was seen to run has ended, and no other one has taken its place.
-    pub(crate) fn has_ended(&self) -> bool {
+    /// Whether a process that was seen running has exited and has not been replaced.
+    pub(crate) fn has_exited(&self) -> bool {
         if self.running().is_some() {
             return false;
         }
         let seen = *self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         seen.is_some_and(|seen| {
             let stat = Stat::read(seen.pid);
-            !stat.is_some_and(|stat| stat.runs && stat.started == seen.started)
+            !stat.is_some_and(|stat| stat.is_running && stat.started == seen.started)
         })
     }
 }
 
-/// What the kernel's file about a process, "pid (name) state …", says.
+/// Fields of `/proc/<pid>/stat`, whose format is `pid (name) state …`.
 #[derive(Debug, PartialEq, Eq)]
 struct Stat {
     name: String,
-    /// Whether it may still acknowledge something. A zombie has only ended when its other threads have: a killed server's first
-    /// thread may be gone while another one still sends what it has just written.
-    runs: bool,
+    /// Whether the process can still acknowledge a commit. A zombie has exited only once all its threads have: a killed
+    /// server's main thread may be gone while another thread is still sending the result of a write.
+    is_running: bool,
     started: u64,
 }
 
@@ -84,15 +84,15 @@ impl Stat {
         let threads: u32 = fields.nth(16)?.parse().ok()?;
         Some(Self {
             name: name.to_owned(),
-            runs: !(is_zombie && threads <= 1),
+            is_running: !(is_zombie && threads <= 1),
             started: fields.nth(1)?.parse().ok()?,
         })
     }
 
-    /// By its name, or by the program among the words that it was started with: a loader may have been named first.
-    fn is_mysqld(&self, words: &[u8]) -> bool {
-        let is_program = |word: &[u8]| word.rsplit(|byte| *byte == b'/').next() == Some(b"mysqld".as_slice());
-        self.name == "mysqld" || words.split(|byte| *byte == 0).any(is_program)
+    /// Checks the process name and also the command line, because mysqld may have been started through a loader.
+    fn is_mysqld(&self, cmdline: &[u8]) -> bool {
+        let is_program = |argument: &[u8]| argument.rsplit(|byte| *byte == b'/').next() == Some(b"mysqld".as_slice());
+        self.name == "mysqld" || cmdline.split(|byte| *byte == 0).any(is_program)
     }
 }
 
@@ -107,40 +107,40 @@ mod tests {
         Stat::parse(&text).unwrap()
     }
 
-    /// A server is gone when its last thread is: not before, and not because its number went to another process.
+    /// A server counts as exited only when its last thread has exited.
     #[test]
     fn a_server_ends_with_its_last_thread() {
-        assert!(stat("mysqld", "S", 40).runs && stat("mysqld", "S", 40).started == 88);
-        assert!(stat("mysqld", "Z", 2).runs, "a thread is left");
-        assert!(!stat("mysqld", "Z", 1).runs);
+        assert!(stat("mysqld", "S", 40).is_running && stat("mysqld", "S", 40).started == 88);
+        assert!(stat("mysqld", "Z", 2).is_running, "a thread is left");
+        assert!(!stat("mysqld", "Z", 1).is_running);
         assert!(stat("mysqld", "S", 1).is_mysqld(b""));
         assert!(!stat("my) sqld", "S", 1).is_mysqld(b"/bin/my) sqld\0"));
         assert!(stat("ld-linux-x86-64", "S", 1).is_mysqld(b"ld.so\0/usr/sbin/mysqld\0--defaults-file=x\0"));
         assert_eq!(Stat::parse(""), None);
     }
 
-    /// A process that could not be seen is never taken for gone: not without a file, not by the number of a process of another
-    /// container, which is another process here. One that was seen is gone with its end. X-LEASE-01
+    /// A process that was never seen does not count as exited, whether the PID file is missing or names a PID from
+    /// another container. A process that was seen counts as exited once it exits. X-LEASE-01
     #[test]
     fn gone_only_when_seen() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("mysqld.pid");
-        assert!(!ServerProcess::new(None).has_ended());
+        assert!(!ServerProcess::new(None).has_exited());
         let process = ServerProcess::new(Some(file.clone()));
-        assert!(!process.has_ended(), "there is no file yet");
+        assert!(!process.has_exited(), "there is no file yet");
         fs::write(&file, std::process::id().to_string()).unwrap();
-        assert_eq!(process.running(), None, "this test is no mysqld");
+        assert_eq!(process.running(), None, "the test process is not mysqld");
         fs::write(&file, "4194303").unwrap();
-        assert!(!process.has_ended(), "nothing was ever seen under that number");
+        assert!(!process.has_exited(), "no process was ever observed with that PID");
 
         let mysqld = dir.path().join("mysqld");
         std::os::unix::fs::symlink("/bin/sleep", &mysqld).unwrap();
         let mut child: Child = Command::new(&mysqld).arg("60").spawn().unwrap();
         fs::write(&file, child.id().to_string()).unwrap();
         assert_eq!(process.running(), Some(child.id()));
-        assert!(!process.has_ended());
+        assert!(!process.has_exited());
         child.kill().unwrap();
         child.wait().unwrap();
-        assert!(process.has_ended());
+        assert!(process.has_exited());
     }
 }

@@ -1,4 +1,4 @@
-//! Reads answers: columns by name, and the forms that the port wants.
+//! Parses result sets: reads columns by name and converts rows to the port's types.
 
 use std::str::FromStr;
 
@@ -7,14 +7,14 @@ use bloodraven_types::ServerUuid;
 use mysql_async::Row;
 use mysql_async::prelude::FromValue;
 
-/// The rows of each statement of one round trip, in their order.
+/// The result sets of one round trip, in statement order.
 pub(crate) type Answer = Vec<Vec<Row>>;
 
-/// What is wrong with an answer.
+/// A description of why a result set cannot be parsed.
 pub(crate) type Malformation = String;
 
-/// The variables that an observation reads, under the names that [`observation`] looks for. The server notes when that was: a later statement
-/// of the session can be made to count from there.
+/// The query that [`observation`] parses. It also stores the server's time in `@bloodraven_seen`, so that a later
+/// statement in the session can check how much time has passed.
 pub(crate) const OBSERVATION: &str = "SELECT @@server_uuid AS server_uuid, @@GLOBAL.read_only AS read_only, \
      @@GLOBAL.super_read_only AS super_read_only, @@GLOBAL.offline_mode AS offline_mode, \
      IS_USED_LOCK('bloodraven.clone') AS clone_session, @@GLOBAL.gtid_mode AS gtid_mode, \
@@ -33,21 +33,21 @@ pub(crate) fn only_row(answer: &Answer, index: usize) -> Result<&Row, Malformati
     match answer.get(index).map(Vec::as_slice) {
         Some([row]) => Ok(row),
         Some(rows) => Err(format!(
-            "statement {} gave {} rows instead of one",
+            "statement {} returned {} rows, expected one",
             index + 1,
             rows.len()
         )),
-        None => Err(format!("there is no answer to statement {}", index + 1)),
+        None => Err(format!("no result set for statement {}", index + 1)),
     }
 }
 
-/// A column by its name; names are compared as the server compares them, without regard to case.
+/// Reads a column by name. Names are case-insensitive, as in the server.
 pub(crate) fn column<T: FromValue>(row: &Row, name: &str) -> Result<T, Malformation> {
     let index = row
         .columns_ref()
         .iter()
         .position(|column| column.name_str().eq_ignore_ascii_case(name))
-        .ok_or_else(|| format!("there is no column {name}"))?;
+        .ok_or_else(|| format!("column {name} is missing"))?;
     match row.get_opt::<T, usize>(index) {
         Some(Ok(value)) => Ok(value),
         Some(Err(error)) => Err(format!("column {name}: {error}")),
@@ -55,7 +55,7 @@ pub(crate) fn column<T: FromValue>(row: &Row, name: &str) -> Result<T, Malformat
     }
 }
 
-/// A column in the form of a type that is written as text.
+/// Reads a text column and parses it as `T`.
 pub(crate) fn parsed<T: FromStr>(row: &Row, name: &str) -> Result<T, Malformation>
 where
     T::Err: std::fmt::Display,
@@ -65,11 +65,11 @@ where
         .map_err(|error| format!("column {name} is {text:?}: {error}"))
 }
 
-/// The answer to [`OBSERVATION`].
+/// Parses the result of [`OBSERVATION`].
 pub(crate) fn observation(answer: &Answer) -> Result<ServerObservation, Malformation> {
     let row = only_row(answer, 0)?;
-    let channels = answer.get(1).ok_or("there is no answer to SHOW REPLICA STATUS")?;
-    let heard = answer.get(2).ok_or("there is no answer about heartbeats")?;
+    let channels = answer.get(1).ok_or("no result set for SHOW REPLICA STATUS")?;
+    let heard = answer.get(2).ok_or("no result set for the heartbeat query")?;
     Ok(ServerObservation {
         server_uuid: parsed(row, "server_uuid")?,
         read_only: column(row, "read_only")?,
@@ -85,17 +85,18 @@ pub(crate) fn observation(answer: &Answer) -> Result<ServerObservation, Malforma
     })
 }
 
-/// Says what the channels do, without the performance schema.
+/// Reads the state of the replication channels without using the Performance Schema.
 pub(crate) const CHANNELS: &str = "SHOW REPLICA STATUS";
 
-/// `ER_REPLICA_RLI_INIT_REPOSITORY`, by its number in the server's log and by that for clients.
+/// `ER_REPLICA_RLI_INIT_REPOSITORY`: its number in the server's error log, and its number for clients.
 const NO_RELAY_LOG: [u32; 2] = [13_124, 1_872];
 
-/// The delay, in seconds, of a server's only channel whose applier could not be started for want of the relay log that it was at.
+/// If the server has exactly one channel and its applier failed to start because the current relay log is missing,
+/// returns the channel's delay in seconds.
 pub(crate) fn lost_relay_log(answer: &Answer) -> Result<Option<u64>, Malformation> {
     let [row] = answer
         .first()
-        .ok_or("there is no answer to SHOW REPLICA STATUS")?
+        .ok_or("no result set for SHOW REPLICA STATUS")?
         .as_slice()
     else {
         return Ok(None);
@@ -105,9 +106,9 @@ pub(crate) fn lost_relay_log(answer: &Answer) -> Result<Option<u64>, Malformatio
     Ok(is_lost.then_some(delay))
 }
 
-/// Whether an applier runs that stands before the end of what was received.
+/// Whether a running applier has not yet reached the end of the received events.
 pub(crate) fn is_behind(answer: &Answer) -> Result<bool, Malformation> {
-    for row in answer.first().ok_or("there is no answer to SHOW REPLICA STATUS")? {
+    for row in answer.first().ok_or("no result set for SHOW REPLICA STATUS")? {
         let text = |name: &str| column::<Option<String>>(row, name);
         let position = |name: &str| column::<Option<u64>>(row, name);
         let received = (text("Source_Log_File")?, position("Read_Source_Log_Pos")?);
@@ -119,7 +120,7 @@ pub(crate) fn is_behind(answer: &Answer) -> Result<bool, Malformation> {
     Ok(false)
 }
 
-/// A row of `SHOW REPLICA STATUS`, with what the performance schema says of the same channel.
+/// Parses a row of `SHOW REPLICA STATUS`, adding the channel's heartbeat age from the Performance Schema.
 fn channel(row: &Row, heard: &[Row]) -> Result<Channel, Malformation> {
     let name: String = column(row, "Channel_Name")?;
     let source_uuid: Option<String> = column(row, "Source_UUID")?;
@@ -137,7 +138,7 @@ fn channel(row: &Row, heard: &[Row]) -> Result<Channel, Malformation> {
                     .map_err(|error| format!("Source_UUID is {text:?}: {error}"))
             })
             .transpose()?,
-        // `Connecting` is what a thread says that has never reached its source, or has lost it.
+        // `Connecting` means that the receiver has never reached its source or has lost the connection.
         io_running: io_running == "Yes",
         sql_running: sql_running == "Yes",
         io_error: last_error(row, "Last_IO_Errno", "Last_IO_Error")?,
@@ -148,7 +149,7 @@ fn channel(row: &Row, heard: &[Row]) -> Result<Channel, Malformation> {
     })
 }
 
-/// How long ago the channel has heard of its source, by a heartbeat or by a transaction: a busy source sends no heartbeats.
+/// Returns the time since the channel last received a heartbeat or a transaction. A busy source sends no heartbeats.
 fn heard_milliseconds(channel: &str, heard: &[Row]) -> Result<Option<u64>, Malformation> {
     for row in heard {
         if column::<String>(row, "channel_name")? == channel {
@@ -166,7 +167,7 @@ fn last_error(row: &Row, number: &str, message: &str) -> Result<Option<String>, 
     Ok((number != 0).then(|| format!("{number}: {message}")))
 }
 
-/// A row of the processlist, under the names of [`crate::session`]'s query.
+/// Parses a process list row with the column names used by the query in [`crate::session`].
 pub(crate) fn application_session(row: &Row) -> Result<ApplicationSession, Malformation> {
     Ok(ApplicationSession {
         id: column(row, "id")?,
@@ -176,7 +177,7 @@ pub(crate) fn application_session(row: &Row) -> Result<ApplicationSession, Malfo
     })
 }
 
-/// How long a session has been in its state; the server gives a negative number when its clock was set back.
+/// Reads how long a session has been in its state. The value is negative if the server's clock was set back.
 pub(crate) fn seconds(row: &Row, name: &str) -> Result<u64, Malformation> {
     let seconds: Option<i64> = column(row, name)?;
     Ok(seconds.and_then(|seconds| u64::try_from(seconds).ok()).unwrap_or(0))

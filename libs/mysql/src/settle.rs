@@ -1,4 +1,5 @@
-//! What became of a session: killed by its id from a side connection, and seen gone.
+//! Kills a session from a second connection and confirms that it is gone, so that its statement cannot take effect
+//! later.
 
 use std::time::Duration;
 
@@ -10,88 +11,88 @@ use crate::connector::{ConnectError, Connector};
 use crate::rows::{Malformation, column, parsed};
 use crate::statement::{SESSION_LOCK_PREFIX, quoted};
 
-/// How long a killed session is given to go.
-const DEADLINE: Duration = Duration::from_secs(2);
+/// Time to wait for a killed session to disappear.
+const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often we look whether it is gone; a look costs 0.1 ms.
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+/// Interval between checks for the killed session. A check takes about 0.1 ms.
+const KILL_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// `ER_NO_SUCH_THREAD`: the session is gone already.
+/// `ER_NO_SUCH_THREAD`: the session no longer exists.
 pub(crate) const NO_SUCH_THREAD: u16 = 1094;
 
-/// Which session it is, beyond doubt.
+/// Identifies a session unambiguously.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SessionIdentity {
     /// The server.
     pub(crate) server_uuid: ServerUuid,
-    /// The connection id: unique as long as the server runs.
+    /// The connection ID, which is unique only until the server restarts.
     pub(crate) connection_id: u64,
-    /// What the session's own lock is named after: unique for all times.
+    /// The globally unique suffix of the session's lock name.
     pub(crate) token: String,
 }
 
-/// Why it could not be seen that the session is gone.
+/// The reason why the termination of a session could not be confirmed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotSeenGone {
-    #[error("no side connection: {0}")]
+pub(crate) enum KillError {
+    #[error("cannot open a second connection to kill the session: {0}")]
     Connect(#[from] ConnectError),
-    #[error("the side connection failed: {0}")]
+    #[error("the connection used to kill the session failed: {0}")]
     Client(#[from] mysql_async::Error),
-    #[error("the side connection's answer cannot be read: {0}")]
+    #[error("cannot parse the state of the session: {0}")]
     Malformed(Malformation),
-    #[error("another server answers now: {found} instead of {expected}")]
+    #[error("a different server now responds at this address: server_uuid is {found}, expected {expected}")]
     OtherServer { expected: ServerUuid, found: ServerUuid },
-    #[error("session {connection_id} is still there {waited:?} after it was killed")]
+    #[error("session {connection_id} still exists {waited:?} after it was killed")]
     StillThere { connection_id: u64, waited: Duration },
 }
 
-/// One look at the session from outside.
-struct Look {
+/// The state of a session, as seen from another connection.
+struct SessionState {
     server_uuid: ServerUuid,
     holds_its_lock: bool,
     is_listed: bool,
 }
 
-/// Kills the session and waits until it is gone, bounded by the connect timeout and two seconds.
-pub(crate) async fn kill_and_see_gone(connector: &Connector, identity: &SessionIdentity) -> Result<(), NotSeenGone> {
+/// Kills the session and waits until it is gone. Takes at most the connect timeout plus [`KILL_TIMEOUT`].
+pub(crate) async fn kill_and_confirm(connector: &Connector, identity: &SessionIdentity) -> Result<(), KillError> {
     let mut side = connector.connect(connector.deadline()).await?;
-    let outcome = match tokio::time::timeout(DEADLINE, kill_until_gone(&mut side, identity)).await {
+    let outcome = match tokio::time::timeout(KILL_TIMEOUT, kill_until_gone(&mut side, identity)).await {
         Ok(outcome) => outcome,
-        Err(_elapsed) => Err(NotSeenGone::StillThere {
+        Err(_elapsed) => Err(KillError::StillThere {
             connection_id: identity.connection_id,
-            waited: DEADLINE,
+            waited: KILL_TIMEOUT,
         }),
     };
     drop(side);
     outcome
 }
 
-/// The session holds its lock until its last statement has ended. A session that has lost it before we killed anything is
-/// gone, even when its id is listed: then the server was restarted and the id is another session's.
-async fn kill_until_gone(side: &mut Conn, identity: &SessionIdentity) -> Result<(), NotSeenGone> {
+/// A session holds its lock until its last statement has finished. If the lock is already free before the kill, the
+/// session is gone even if its ID is listed: the server has restarted and reused the ID.
+async fn kill_until_gone(side: &mut Conn, identity: &SessionIdentity) -> Result<(), KillError> {
     let mut killed = false;
     loop {
-        let look = look(side, identity).await?;
-        if look.server_uuid != identity.server_uuid {
-            return Err(NotSeenGone::OtherServer {
+        let state = probe_session(side, identity).await?;
+        if state.server_uuid != identity.server_uuid {
+            return Err(KillError::OtherServer {
                 expected: identity.server_uuid,
-                found: look.server_uuid,
+                found: state.server_uuid,
             });
         }
-        let is_there = look.holds_its_lock || (killed && look.is_listed);
-        if !is_there {
+        let exists = state.holds_its_lock || (killed && state.is_listed);
+        if !exists {
             return Ok(());
         }
-        if look.holds_its_lock && !killed {
+        if state.holds_its_lock && !killed {
             kill(side, identity.connection_id).await?;
             killed = true;
         } else {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(KILL_POLL_INTERVAL).await;
         }
     }
 }
 
-async fn look(side: &mut Conn, identity: &SessionIdentity) -> Result<Look, NotSeenGone> {
+async fn probe_session(side: &mut Conn, identity: &SessionIdentity) -> Result<SessionState, KillError> {
     let id = identity.connection_id;
     let lock = quoted(&format!("{SESSION_LOCK_PREFIX}{}", identity.token));
     let query = format!(
@@ -99,18 +100,18 @@ async fn look(side: &mut Conn, identity: &SessionIdentity) -> Result<Look, NotSe
          EXISTS (SELECT 1 FROM information_schema.processlist WHERE id = {id}) AS is_listed"
     );
     let row: Option<Row> = side.query_first(query).await?;
-    let row = row.ok_or_else(|| NotSeenGone::Malformed("no row".to_owned()))?;
-    let read = || -> Result<Look, Malformation> {
-        Ok(Look {
+    let row = row.ok_or_else(|| KillError::Malformed("no row".to_owned()))?;
+    let read = || -> Result<SessionState, Malformation> {
+        Ok(SessionState {
             server_uuid: parsed(&row, "server_uuid")?,
             holds_its_lock: column(&row, "holds_its_lock")?,
             is_listed: column(&row, "is_listed")?,
         })
     };
-    read().map_err(NotSeenGone::Malformed)
+    read().map_err(KillError::Malformed)
 }
 
-async fn kill(side: &mut Conn, connection_id: u64) -> Result<(), NotSeenGone> {
+async fn kill(side: &mut Conn, connection_id: u64) -> Result<(), KillError> {
     match side.query_drop(format!("KILL CONNECTION {connection_id}")).await {
         Err(mysql_async::Error::Server(error)) if error.code == NO_SUCH_THREAD => Ok(()),
         outcome => Ok(outcome?),

@@ -1,4 +1,4 @@
-//! Statements: their text, how they may be shown, and whether they change anything.
+//! SQL statements: their text, their redacted form for logs, and whether they change server state.
 
 use std::fmt;
 
@@ -9,24 +9,24 @@ use secrecy::ExposeSecret as _;
 use crate::host::Host;
 use crate::options::MysqlOptions;
 
-/// The lock that gives authority over a server's role.
+/// The role lock, which a session must hold to change a server's role.
 pub(crate) const AUTHORITY_LOCK: &str = "bloodraven.authority";
 
-/// Before a session's token: the lock that the session holds for as long as it lasts.
+/// Prefix of the lock that a session holds for its whole lifetime. The session's token follows the prefix.
 pub(crate) const SESSION_LOCK_PREFIX: &str = "bloodraven.session.";
 
 /// `ER_PARSE_ERROR`: its message quotes the statement.
 pub(crate) const PARSE_ERROR: u16 = 1064;
 
-/// What a statement does.
+/// The effect of a statement on the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// It looks, or waits: it does not matter whether it was carried out.
+    /// The statement only reads or waits, so it does not matter whether it was executed.
     Reads,
-    /// It changes a role, replication or another session: whether it was carried out must be known.
+    /// The statement changes a role, replication or another session, so its outcome must be known.
     Changes,
-    /// It goes on by itself when its caller no longer waits for it, and is never ended for that.
-    GoesOn,
+    /// The statement keeps running if its caller stops waiting; cancellation never kills it.
+    Detached,
 }
 
 /// One round trip: one or more statements, separated by semicolons.
@@ -38,23 +38,23 @@ pub(crate) struct Statement {
     has_secret: bool,
 }
 
-/// What is changed of the way in which a server replicates.
+/// A change to a server's replication configuration.
 pub(crate) enum SourceChange<'a> {
-    /// It follows this server, with our account; `tls` is what [`crate::channel_tls::options`] says.
+    /// Replicate from this server with the replication account. `tls` comes from [`crate::channel_tls::options`].
     Source {
         host: &'a Host,
         port: u16,
         options: &'a MysqlOptions,
         tls: &'a str,
     },
-    /// It receives from this server; account and encryption stay.
+    /// Change only the source address, keeping the account and the TLS settings.
     Address { host: &'a Host, port: u16 },
-    /// It applies this many seconds after the source.
+    /// Set the replication delay, in seconds.
     Delay(u64),
 }
 
 impl Statement {
-    /// A statement that looks or waits.
+    /// Creates a statement that only reads or waits.
     pub(crate) fn reading(text: impl Into<String>) -> Self {
         let text = text.into();
         Self {
@@ -65,7 +65,7 @@ impl Statement {
         }
     }
 
-    /// A statement that changes something.
+    /// Creates a statement that changes server state.
     pub(crate) fn changing(text: impl Into<String>) -> Self {
         Self {
             effect: Effect::Changes,
@@ -73,7 +73,7 @@ impl Statement {
         }
     }
 
-    /// The same statement under a name that is better to read.
+    /// Sets a more readable description for messages and logs.
     pub(crate) fn shown_as(self, shown: impl Into<String>) -> Self {
         Self {
             shown: shown.into(),
@@ -81,7 +81,7 @@ impl Statement {
         }
     }
 
-    /// `CHANGE REPLICATION SOURCE TO`: the one place that writes it. Metadata that is not named stays as it was.
+    /// Builds `CHANGE REPLICATION SOURCE TO`; no other code does. Omitted options keep their current values.
     pub(crate) fn change_source(change: SourceChange<'_>) -> Self {
         const CHANGE: &str = "CHANGE REPLICATION SOURCE TO";
         match change {
@@ -107,7 +107,7 @@ impl Statement {
         }
     }
 
-    /// `CLONE INSTANCE`: the password is that of the replication account. `variables` say how the connection is protected.
+    /// Builds `CLONE INSTANCE` with the replication account. `variables` holds the statements that set its TLS options.
     pub(crate) fn clone_from(host: &Host, port: u16, options: &MysqlOptions, variables: &str) -> Self {
         let tls = if options.replication_tls.channel.mode == TlsMode::Disabled && variables.is_empty() {
             "REQUIRE NO SSL"
@@ -116,7 +116,7 @@ impl Statement {
         };
         let user = quoted(&options.replication_user);
         let (host, donor) = (quoted(host.as_str()), quoted(&format!("{}:{port}", host.as_str())));
-        Self::with_password(Effect::GoesOn, options, |password| {
+        Self::with_password(Effect::Detached, options, |password| {
             format!(
                 "SET SESSION lock_wait_timeout = 60; SET GLOBAL clone_valid_donor_list = {donor}; {variables}\
                  CLONE INSTANCE FROM {user}@{host}:{port} IDENTIFIED BY {password} {tls}"
@@ -124,7 +124,7 @@ impl Statement {
         })
     }
 
-    /// A statement with the replication account's password in it, which is never shown.
+    /// Builds a statement that contains the replication password, which is redacted in messages and logs.
     fn with_password(effect: Effect, options: &MysqlOptions, text: impl Fn(&str) -> String) -> Self {
         Self {
             text: text(&quoted(options.replication_password.now().expose_secret())),
@@ -134,20 +134,20 @@ impl Statement {
         }
     }
 
-    /// `ALTER EVENT … ENABLE`. The account that alters an event becomes its definer unless the old one is named; body, schedule and
-    /// `sql_mode` stay as they are.
+    /// Builds `ALTER EVENT … ENABLE`. The original definer is named explicitly, because otherwise the altering account
+    /// would become the definer. The body, schedule and `sql_mode` are unchanged.
     pub(crate) fn enable_event(event: &ScheduledEvent) -> Self {
         let (user, host) = event.definer.rsplit_once('@').unwrap_or((&event.definer, "%"));
         Self::changing(format!(
             "ALTER DEFINER = {}@{} EVENT {}.{} ENABLE",
             quoted(user),
             quoted(host),
-            identifier(&event.schema),
-            identifier(&event.name)
+            quote_identifier(&event.schema),
+            quote_identifier(&event.name)
         ))
     }
 
-    /// What is sent.
+    /// The SQL text sent to the server.
     pub(crate) fn text(&self) -> &str {
         &self.text
     }
@@ -157,20 +157,21 @@ impl Statement {
         &self.shown
     }
 
-    /// Whether it must be known what became of it.
-    pub(crate) fn changes(&self) -> bool {
+    /// Whether the statement changes server state, so that its outcome must be known.
+    pub(crate) fn has_side_effects(&self) -> bool {
         match self.effect {
-            Effect::Changes | Effect::GoesOn => true,
+            Effect::Changes | Effect::Detached => true,
             Effect::Reads => false,
         }
     }
 
-    /// Whether it goes on by itself when its caller no longer waits for it.
-    pub(crate) fn goes_on(&self) -> bool {
-        self.effect == Effect::GoesOn
+    /// Whether the statement keeps running if its caller stops waiting.
+    pub(crate) fn is_detached(&self) -> bool {
+        self.effect == Effect::Detached
     }
 
-    /// The server's message as logs may show it: that of a syntax error quotes the statement.
+    /// Returns the server's error message in a form that is safe to log. A syntax error quotes the statement, which may
+    /// contain a password.
     pub(crate) fn detail(&self, code: u16, message: &str) -> String {
         if self.has_secret && code == PARSE_ERROR {
             "syntax error (the message is withheld since it quotes the statement)".to_owned()
@@ -190,7 +191,7 @@ impl fmt::Debug for Statement {
     }
 }
 
-/// A string literal. The session's `sql_mode` is empty, so a backslash escapes.
+/// Quotes a string literal. The session's `sql_mode` is empty, so backslash escapes are in effect.
 pub(crate) fn quoted(text: &str) -> String {
     let mut literal = String::with_capacity(text.len() + 2);
     literal.push('\'');
@@ -209,8 +210,8 @@ pub(crate) fn quoted(text: &str) -> String {
     literal
 }
 
-/// The name of an object.
-fn identifier(name: &str) -> String {
+/// Quotes an identifier.
+fn quote_identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
@@ -242,10 +243,10 @@ mod tests {
              SOURCE_PASSWORD='p\\'w\\\\d', SOURCE_AUTO_POSITION=1, GET_SOURCE_PUBLIC_KEY=1, SOURCE_CONNECT_RETRY=1, \
              SOURCE_RETRY_COUNT=86400, SOURCE_HEARTBEAT_PERIOD=1, SOURCE_SSL=1"
         );
-        assert!(statement.changes());
+        assert!(statement.has_side_effects());
     }
 
-    /// No way of showing the statement shows the replication password.
+    /// Neither the logged form, `Debug` nor an error detail reveals the replication password.
     #[test]
     fn change_source_shows_no_password() {
         let host = Host::parse("db.example.").unwrap();
@@ -258,7 +259,7 @@ mod tests {
         assert_eq!(statement.detail(3021, "running"), "running");
     }
 
-    /// An event keeps its definer, and names are quoted whatever is in them. report: B75
+    /// An event keeps its definer, and names with special characters are quoted. report: B75
     #[test]
     fn events_keep_their_definer() {
         let event = ScheduledEvent {
@@ -273,12 +274,12 @@ mod tests {
         );
     }
 
-    /// A clone shows no password either, and is not ended when its caller no longer waits for it.
+    /// A clone statement hides the password too, and is not killed when its caller stops waiting.
     #[test]
     fn clone_shows_no_password() {
         let host = Host::parse("db.example.").unwrap();
         let statement = Statement::clone_from(&host, 3306, &options("s3cret"), "");
-        assert!(statement.text().contains("s3cret") && statement.goes_on());
+        assert!(statement.text().contains("s3cret") && statement.is_detached());
         assert!(!statement.shown().contains("s3cret"), "{}", statement.shown());
     }
 }

@@ -1,22 +1,24 @@
-//! Which servers are worked with, told by the version that a server says of itself.
+//! Checks whether a server's reported version is supported.
 
 use bloodraven_types::requirements::{MYSQL, Version};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 
-/// Why a server of this version cannot be used, and what to do; nothing when it can. Percona Server has MySQL's numbers.
+/// Returns why this version is unsupported and how to fix that, or `None` if it is supported. Percona Server uses the
+/// same version numbers as MySQL.
 pub(crate) fn unsupported(version: &str) -> Option<String> {
     if version.to_ascii_lowercase().contains("mariadb") {
         return Some(format!(
-            "it is MariaDB ({version}), which has other GTIDs and other replication statements; use MySQL or Percona Server {MYSQL} or later"
+            "MariaDB ({version}) is not supported because its GTIDs and replication statements differ; use MySQL or Percona Server {MYSQL} or later"
         ));
     }
     let is_old = Version::read(version).is_some_and(|version| version < MYSQL);
-    is_old.then(|| format!("it is MySQL {version}, and {MYSQL} is the oldest that can be used; upgrade the server"))
+    is_old.then(|| format!("MySQL {version} is older than the minimum version {MYSQL}; upgrade the server"))
 }
 
-/// The same for a server that has refused what every one that can be used takes.
-pub(crate) async fn ask_unsupported(connection: &mut Conn) -> Option<String> {
+/// Queries the version and applies [`unsupported`]. For a server that rejected a statement that every supported version
+/// accepts.
+pub(crate) async fn query_unsupported(connection: &mut Conn) -> Option<String> {
     let version: String = connection.query_first("SELECT VERSION()").await.ok()??;
     unsupported(&version)
 }
@@ -25,24 +27,24 @@ pub(crate) async fn ask_unsupported(connection: &mut Conn) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// A refusal names the version, the oldest that can be used and what to do; MariaDB is refused by name whatever its number is.
+    /// The error names the version, the minimum version and the fix. MariaDB is rejected regardless of its version.
     #[test]
     fn refusals_say_what_to_do() {
         for version in ["8.0.26", "8.0.36-28", "8.4.2", "9.7.4-2", "10.0.1"] {
             assert_eq!(unsupported(version), None);
         }
         for version in ["5.7.44-log", "8.0.25", "8.0.25-15"] {
-            let told = unsupported(version).unwrap();
+            let message = unsupported(version).unwrap();
             assert!(
-                told.contains(version) && told.contains("8.0.26") && told.contains("upgrade"),
-                "{told}"
+                message.contains(version) && message.contains("8.0.26") && message.contains("upgrade"),
+                "{message}"
             );
         }
         for version in ["10.11.6-MariaDB-0+deb12u1", "5.5.5-11.4.2-MariaDB", "11.4.2-mariadb"] {
-            let told = unsupported(version).unwrap();
+            let message = unsupported(version).unwrap();
             assert!(
-                told.contains("MariaDB") && told.contains("Percona Server 8.0.26"),
-                "{told}"
+                message.contains("MariaDB") && message.contains("Percona Server 8.0.26"),
+                "{message}"
             );
         }
     }

@@ -1,4 +1,5 @@
-//! The task that owns a session's connection, so that what becomes of a statement does not depend on its caller.
+//! The task that owns a session's connection, so that a statement's outcome does not depend on its caller staying
+//! alive.
 
 use std::time::Duration;
 
@@ -10,45 +11,45 @@ use tokio::sync::{mpsc, oneshot};
 use crate::connector::Connector;
 use crate::error_text::error_text;
 use crate::rows::Answer;
-use crate::settle::{SessionIdentity, kill_and_see_gone};
+use crate::settle::{SessionIdentity, kill_and_confirm};
 use crate::statement::Statement;
 
-/// Server errors that end the session: `ER_SERVER_SHUTDOWN`, `ER_QUERY_INTERRUPTED`, `ER_SESSION_WAS_KILLED`,
-/// `ER_CLIENT_INTERACTION_TIMEOUT`. A statement of several steps may have got through some of them.
-const ENDING_ERRORS: [u16; 4] = [1053, 1317, 3169, 4031];
+/// Server errors that terminate the session: `ER_SERVER_SHUTDOWN`, `ER_QUERY_INTERRUPTED`, `ER_SESSION_WAS_KILLED` and
+/// `ER_CLIENT_INTERACTION_TIMEOUT`. A multi-step statement may have been partly executed.
+const SESSION_FATAL_ERRORS: [u16; 4] = [1053, 1317, 3169, 4031];
 
-/// A statement to carry out. Dropping the receiver of the answer ends the statement and the session.
+/// A statement to execute. Dropping the receiver of `answer` kills the statement and the session.
 pub(crate) struct Request {
     pub(crate) statement: Statement,
     pub(crate) timeout: Duration,
     pub(crate) answer: oneshot::Sender<Result<Answer, DatabaseError>>,
 }
 
-/// A session's connection and all that is needed to end it from outside.
+/// A session's connection, with everything needed to kill the session from another connection.
 pub(crate) struct Worker {
     pub(crate) connection: Conn,
     pub(crate) connector: Connector,
     pub(crate) identity: SessionIdentity,
 }
 
-/// How a statement ended, as the client sees it.
-enum Ending {
+/// The outcome of a statement, as seen by the client.
+enum Completion {
     Answered(Answer),
     Refused(ServerError),
-    /// The connection broke, or the server ended the session.
+    /// The connection broke, or the server terminated the session.
     Lost(String),
     TimedOut,
-    /// The caller has dropped its future.
-    GivenUp,
+    /// The caller dropped its future.
+    Cancelled,
 }
 
 impl Worker {
-    /// Begins to serve requests, in a task of its own.
+    /// Spawns the task that serves `requests`.
     pub(crate) fn spawn(self, requests: mpsc::Receiver<Request>) {
         tokio::spawn(self.serve(requests));
     }
 
-    /// Serves requests until the session is dropped, or of no further use.
+    /// Serves requests until the session is dropped or becomes unusable.
     async fn serve(mut self, mut requests: mpsc::Receiver<Request>) {
         while let Some(request) = requests.recv().await {
             let Request {
@@ -57,28 +58,28 @@ impl Worker {
                 mut answer,
             } = request;
             if !self.connector.options.leadership.holds() {
-                // This process no longer leads, so the waiting caller is about to be dropped. An error would look to it like a silent
-                // server.
+                // This process is no longer the leader, so the waiting caller is about to be dropped. The caller would
+                // mistake an error for an unreachable server.
                 answer.closed().await;
             }
             if answer.is_closed() {
                 continue;
             }
-            let ending = if statement.goes_on() {
+            let completion = if statement.is_detached() {
                 send(&mut self.connection, &statement, timeout).await
             } else {
                 tokio::select! {
                     biased;
-                    ending = send(&mut self.connection, &statement, timeout) => ending,
-                    () = answer.closed() => Ending::GivenUp,
+                    completion = send(&mut self.connection, &statement, timeout) => completion,
+                    () = answer.closed() => Completion::Cancelled,
                 }
             };
-            let (result, usable) = self.conclude(&statement, timeout, ending).await;
+            let (result, usable) = self.conclude(&statement, timeout, completion).await;
             if !usable {
-                // Before the answer is given, so that no further request is accepted that would never be sent.
+                // Close the queue before replying, so that it accepts no request that would never be sent.
                 requests.close();
             }
-            // The caller may have gone in this very moment; then the result is not needed.
+            // If the caller has just been dropped, the result is not needed.
             drop(answer.send(result));
         }
         let timeout = self.connector.options.connect_timeout;
@@ -86,45 +87,47 @@ impl Worker {
             .await
             .is_err()
         {
-            tracing::debug!(site = %self.connector.address.site, "the server did not take leave in time");
+            tracing::debug!(site = %self.connector.address.site, "timed out while closing the MySQL connection");
         }
     }
 
-    /// What is known of a statement in the end, and whether the session is still of use.
+    /// Returns the final result of a statement and whether the session is still usable.
     async fn conclude(
         &self,
         statement: &Statement,
         timeout: Duration,
-        ending: Ending,
+        completion: Completion,
     ) -> (Result<Answer, DatabaseError>, bool) {
-        match ending {
-            Ending::Answered(rows) => (Ok(rows), true),
-            Ending::Refused(error) => (Err(self.refused(statement, &error)), true),
-            // The server that it ends with is gone, or starts again.
-            Ending::Lost(detail) if statement.goes_on() => (Err(self.unreachable(detail)), false),
-            Ending::Lost(detail) if statement.changes() => {
-                (Err(self.settled(statement, timeout, &detail).await), false)
+        match completion {
+            Completion::Answered(rows) => (Ok(rows), true),
+            Completion::Refused(error) => (Err(self.refused_error(statement, &error)), true),
+            // Only a clone is detached. Its connection is lost when the server exits or restarts.
+            Completion::Lost(detail) if statement.is_detached() => (Err(self.unreachable_error(detail)), false),
+            Completion::Lost(detail) if statement.has_side_effects() => {
+                (Err(self.kill_and_classify(statement, timeout, &detail).await), false)
             }
-            Ending::Lost(detail) => (Err(self.unreachable(detail)), false),
-            Ending::TimedOut => {
-                let detail = format!("no answer within {timeout:?}");
-                (Err(self.settled(statement, timeout, &detail).await), false)
+            Completion::Lost(detail) => (Err(self.unreachable_error(detail)), false),
+            Completion::TimedOut => {
+                let detail = format!("no response within {timeout:?}");
+                (Err(self.kill_and_classify(statement, timeout, &detail).await), false)
             }
-            Ending::GivenUp => {
-                let error = self.settled(statement, timeout, "the caller has given it up").await;
+            Completion::Cancelled => {
+                let error = self
+                    .kill_and_classify(statement, timeout, "cancelled by the caller")
+                    .await;
                 tracing::warn!(
                     site = %self.connector.address.site,
                     session = self.identity.connection_id,
                     statement = statement.shown(),
                     outcome = %error,
-                    "a statement was given up in the middle",
+                    "a running statement was cancelled",
                 );
                 (Err(error), false)
             }
         }
     }
 
-    fn refused(&self, statement: &Statement, error: &ServerError) -> DatabaseError {
+    fn refused_error(&self, statement: &Statement, error: &ServerError) -> DatabaseError {
         DatabaseError::Refused {
             site: self.connector.address.site.clone(),
             statement: statement.shown().to_owned(),
@@ -133,17 +136,17 @@ impl Worker {
         }
     }
 
-    fn unreachable(&self, detail: String) -> DatabaseError {
+    fn unreachable_error(&self, detail: String) -> DatabaseError {
         DatabaseError::Unreachable {
             site: self.connector.address.site.clone(),
             detail,
         }
     }
 
-    /// Ends the session from outside, and says what is then known of the statement.
-    async fn settled(&self, statement: &Statement, timeout: Duration, detail: &str) -> DatabaseError {
+    /// Kills the session from another connection and returns an error that states what is known about the statement.
+    async fn kill_and_classify(&self, statement: &Statement, timeout: Duration, detail: &str) -> DatabaseError {
         let site = self.connector.address.site.clone();
-        match kill_and_see_gone(&self.connector, &self.identity).await {
+        match kill_and_confirm(&self.connector, &self.identity).await {
             Ok(()) => DatabaseError::Killed {
                 site,
                 statement: statement.shown().to_owned(),
@@ -151,7 +154,7 @@ impl Worker {
             },
             Err(why) => {
                 let detail = format!("{detail}; {why}");
-                if statement.changes() {
+                if statement.has_side_effects() {
                     DatabaseError::Unsettled {
                         site,
                         statement: statement.shown().to_owned(),
@@ -165,24 +168,27 @@ impl Worker {
     }
 }
 
-/// Sends the statement and reads all of its answers.
-async fn send(connection: &mut Conn, statement: &Statement, timeout: Duration) -> Ending {
+/// Sends the statement and reads all of its result sets.
+async fn send(connection: &mut Conn, statement: &Statement, timeout: Duration) -> Completion {
     match tokio::time::timeout(timeout, query(connection, statement.text())).await {
-        Ok(Ok(rows)) => Ending::Answered(rows),
-        Ok(Err(mysql_async::Error::Server(error))) if !ENDING_ERRORS.contains(&error.code) => Ending::Refused(error),
-        Ok(Err(error)) => Ending::Lost(error_text(&error)),
-        Err(_elapsed) => Ending::TimedOut,
+        Ok(Ok(rows)) => Completion::Answered(rows),
+        Ok(Err(mysql_async::Error::Server(error))) if !SESSION_FATAL_ERRORS.contains(&error.code) => {
+            Completion::Refused(error)
+        }
+        Ok(Err(error)) => Completion::Lost(error_text(&error)),
+        Err(_elapsed) => Completion::TimedOut,
     }
 }
 
-/// One round trip of one or more statements.
+/// Executes one or more statements in a single round trip.
 pub(crate) async fn query(connection: &mut Conn, text: &str) -> mysql_async::Result<Answer> {
     let mut result = connection.query_iter(text).await?;
     let mut answer = Answer::new();
     loop {
         answer.push(result.collect().await?);
         if result.is_empty() {
-            // The client keeps the error of a later statement for the next query on the connection; this hands it to its own caller.
+            // The client library defers the error of a later statement to the next query on the connection. Draining
+            // the result returns that error to this caller instead.
             result.drop_result().await?;
             return Ok(answer);
         }

@@ -1,14 +1,14 @@
-//! The hosts that a program may connect to when a group's spec names them.
+//! The allowlist of hosts that a group's spec may make a controller connect to.
 //!
-//! Users who may edit a group choose the hosts in its spec, and the controllers log in there with their own accounts. So every adapter asks here
-//! first, before it looks a name up or sends anything.
+//! Anyone who can edit a group chooses the hosts in its spec, and the controllers send their own credentials to those
+//! hosts. Every adapter therefore checks this list before it resolves a name or sends anything.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
 
-/// What `mysql.allowed-hosts` allows. The default allows every host. Cheap to clone.
+/// The parsed `mysql.allowed-hosts` setting. The default allows every host. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AllowedHosts(Arc<[Pattern]>);
 
@@ -16,9 +16,9 @@ pub struct AllowedHosts(Arc<[Pattern]>);
 enum Pattern {
     /// Every host.
     Any,
-    /// This name.
+    /// Exactly this name.
     Name(String),
-    /// Every name that ends so; the text begins with a dot.
+    /// Every name with this suffix, which starts with a dot.
     Below(String),
     /// Every address of the network.
     Network(IpNet),
@@ -28,34 +28,34 @@ enum Pattern {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("mysql.allowed-hosts does not allow the host {host:?}")]
 pub struct HostNotAllowed {
-    /// The host as the spec has it.
+    /// The host as written in the spec.
     pub host: String,
 }
 
-/// An entry is no pattern.
+/// An invalid allowlist entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{entry:?} is no host name, no pattern like *.db.example.com, no address and no network like 10.1.0.0/16")]
+#[error("{entry:?} is not a host name, a pattern like *.db.example.com, an IP address or a network like 10.1.0.0/16")]
 pub struct InvalidPattern {
     /// The entry.
     pub entry: String,
 }
 
 impl AllowedHosts {
-    /// Reads a list of host names, patterns like `*.db.example.com`, addresses and networks like `10.1.0.0/16`. An empty list allows
-    /// every host.
+    /// Parses a list of host names, patterns like `*.db.example.com`, addresses and networks like `10.1.0.0/16`. An
+    /// empty list allows every host.
     ///
     /// # Errors
-    /// With the first entry that is none of these.
+    /// When an entry is none of these. The error names the first one.
     pub fn parse(entries: &[String]) -> Result<Self, InvalidPattern> {
         let patterns: Result<Vec<_>, _> = entries.iter().map(|entry| Pattern::parse(entry)).collect();
         Ok(Self(patterns?.into()))
     }
 
-    /// Whether a host of a spec may be connected to. A name is compared as it is written and an address as an address: a name is never
-    /// allowed for what it resolves to, which its owner can change.
+    /// Checks that a host from a spec is allowed. Names are matched only against names, and addresses against
+    /// addresses. A name is never allowed because of the address that it resolves to, which its owner can change.
     ///
     /// # Errors
-    /// When no entry allows it.
+    /// When no entry allows the host.
     pub fn check(&self, host: &str) -> Result<(), HostNotAllowed> {
         let asked = Host::of(host);
         if self.0.is_empty() || self.0.iter().any(|pattern| pattern.allows(&asked)) {
@@ -65,7 +65,7 @@ impl AllowedHosts {
     }
 }
 
-/// A host without the differences in spelling that lead to the same server.
+/// A normalised host, so that equivalent spellings compare equal.
 enum Host {
     Address(IpAddr),
     Name(String),
@@ -120,7 +120,7 @@ impl Pattern {
     }
 }
 
-/// Whether it is a host name, and none of the numbers that a resolver takes for an address.
+/// Whether the text is a host name, and not a number that a resolver would interpret as an address.
 fn is_name(text: &str) -> bool {
     let is_label = |label: &str| {
         !label.is_empty()
@@ -143,7 +143,7 @@ mod tests {
         AllowedHosts::parse(&entries.iter().map(|&entry| entry.to_owned()).collect::<Vec<_>>())
     }
 
-    /// Names, everything below a name, addresses and networks are allowed in every spelling, and nothing beside them.
+    /// Listed names, subdomains, addresses and networks are allowed in every spelling, and nothing else is.
     #[test]
     fn hosts_are_allowed_by_name_and_by_network() {
         let hosts = allowed(&[
@@ -186,7 +186,7 @@ mod tests {
         }
     }
 
-    /// No entry, and a star alone, allow every host.
+    /// An empty list and a single `*` both allow every host.
     #[test]
     fn nothing_is_refused_without_a_list() {
         for hosts in [AllowedHosts::default(), allowed(&[]).unwrap(), allowed(&["*"]).unwrap()] {
@@ -195,7 +195,7 @@ mod tests {
         }
     }
 
-    /// What could be read in two ways is refused by name instead of allowing more than was meant.
+    /// An ambiguous entry is rejected and named, so that it cannot allow more than intended.
     #[test]
     fn ambiguous_patterns_are_refused() {
         for entry in [

@@ -1,4 +1,4 @@
-//! The bus as the procedures use it: tell a fact, give a command, announce a record.
+//! The message bus port: publishes facts, commands and records.
 
 use std::future::Future;
 
@@ -8,7 +8,7 @@ use bloodraven_types::{Command, Fact, Group};
 
 use crate::presence::{Actor, PresenceReply};
 
-/// Why nothing was handed to the bus. Never a reason to stop: the record re-derives what was to be said.
+/// A message could not be published. This is never fatal, because the message is derived from the record again.
 #[derive(Debug, thiserror::Error)]
 #[error("could not publish {name} for {group}: {detail}")]
 pub struct BusError {
@@ -16,33 +16,34 @@ pub struct BusError {
     pub name: &'static str,
     /// `namespace/name`.
     pub group: String,
-    /// What the client said.
+    /// The client's error message.
     pub detail: String,
 }
 
-/// Sends messages; the programs' own loops receive them.
+/// Sends messages. Each controller receives them in its own loop.
 ///
-/// Every call hands the message to the subject's listeners at once and returns without waiting for the stream's
-/// acknowledgement; the adapter repeats the message under the same id until the stream has it.
+/// Every call delivers the message to the subject's subscribers immediately, and returns without waiting for the
+/// stream's acknowledgement. The adapter resends the message under the same ID until the stream has it.
 pub trait Bus: Clone + Send + Sync + 'static {
-    /// Tells the status writer what was seen or done.
+    /// Reports an observation or result to the status writer.
     fn tell(&self, about: &RunRef, fact: Fact) -> impl Future<Output = Result<(), BusError>> + Send;
 
-    /// Asks a program to do what the committed record says. `attempt` is 1 right after the record's commit; a repeat has a higher number
-    /// that no other repeat has, whichever process gives it: a number that was used makes the message a copy, which reaches no program.
+    /// Sends a command derived from the committed record. `attempt` is 1 right after the record is committed. Each
+    /// retry needs a higher number that is unique across all processes, because a reused number marks the message as a
+    /// duplicate and it is not delivered.
     fn give(&self, about: &RunRef, attempt: u64, command: Command)
     -> impl Future<Output = Result<(), BusError>> + Send;
 
-    /// Asks whether an actor answers right now. It takes half a second at most.
+    /// Checks whether an actor responds now. Takes at most half a second.
     fn sign_of_life(&self, of: Actor<'_>) -> impl Future<Output = PresenceReply> + Send;
 
-    /// Asks the dragonfly promoter what keeps the cache from moving. Nothing if it can move, and if there is no answer: the run's own
-    /// steps find every obstacle too, only later.
+    /// Asks the dragonfly promoter whether anything prevents a cache failover. Returns `None` if nothing does, and also
+    /// if there is no response: the run's own steps find every obstacle too, only later.
     fn check_cache(&self, inquiry: &CacheInquiry) -> impl Future<Output = Option<CacheObstacle>> + Send;
 
     /// Announces the record that was just committed.
     fn announce(&self, group: &Group) -> impl Future<Output = Result<(), BusError>> + Send;
 
-    /// Announces the record of an emergency that was just committed.
+    /// Announces the emergency failover record that was just committed.
     fn announce_emergency(&self, group: &Group) -> impl Future<Output = Result<(), BusError>> + Send;
 }

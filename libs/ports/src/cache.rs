@@ -1,4 +1,4 @@
-//! A cache server: looked at, handed over, attached, cut off from its clients, in the words of replication.
+//! The cache server port: probes, takeovers, replication setup and client disconnection.
 
 use std::fmt;
 use std::future::Future;
@@ -8,112 +8,113 @@ use bloodraven_types::cache::CacheReport;
 use bloodraven_types::record::TakeoverMethod;
 use bloodraven_types::{Group, GroupKey, SiteName};
 
-/// Where a site's cache is reached. The group decides which password is used; it is the adapter's.
+/// The address of a site's cache. The adapter looks up the password from the group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CacheAddress {
     /// The group, for the password.
     pub group: GroupKey,
     /// The site, for messages.
     pub site: SiteName,
-    /// A name or an IP address.
+    /// A host name or an IP address.
     pub host: String,
-    /// The client port. Never an administrative one: a master that was taken over accepts writes there and loses them.
+    /// The client port. Never use an administrative port: after a takeover, the old master accepts writes there and
+    /// loses them.
     pub port: u16,
 }
 
-/// A takeover to be asked for.
+/// A takeover request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CacheTakeover {
     /// The master.
     pub source: CacheAddress,
-    /// The replica that is to lead.
+    /// The replica to promote.
     pub target: CacheAddress,
-    /// How long the servers may take: the write outage's upper bound. Whole seconds, as Dragonfly takes them (PF-DFY-03).
+    /// The servers' timeout, which bounds the write outage. In whole seconds, as Dragonfly requires (PF-DFY-03).
     pub timeout_seconds: u64,
-    /// How much longer the answer is waited for.
+    /// How long to wait for the reply beyond that timeout.
     pub reply_grace: Duration,
 }
 
-/// A takeover was acknowledged to this process and seen on the target.
+/// A takeover that was acknowledged to this process and verified on the target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CacheTaken {
-    /// The command that the engine knows.
+    /// The takeover command, which depends on the cache engine.
     pub method: TakeoverMethod,
-    /// The target's offset once it led.
+    /// The target's offset when it became the master.
     pub target_offset: Option<u64>,
     /// The target's replication ID as the master.
     pub replication_id: Option<String>,
 }
 
-/// What went wrong with a cache server.
+/// An error from a cache server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CacheError {
-    /// No process listens at the address: the server has ended. A frozen or cut-off one is not: it is silent.
+    /// No process listens at the address, so the server has exited. A frozen or partitioned server is [`Self::Silent`].
     #[error("{site}: no server listens at the cache's address: {detail}")]
     Gone {
         /// The site.
         site: SiteName,
-        /// What the client said.
+        /// The client's error message.
         detail: String,
     },
-    /// No answer in time, or the connection broke. A command may have had an effect or may still have one.
-    #[error("{site}: the cache does not answer: {detail}")]
+    /// The request timed out, or the connection broke. A command may have taken effect, or may still.
+    #[error("{site}: the cache is unreachable: {detail}")]
     Silent {
         /// The site.
         site: SiteName,
-        /// What the client said.
+        /// The client's error message.
         detail: String,
     },
-    /// The server says that it is loading. Dragonfly says so too while it is taken over.
+    /// The server reports that it is loading. Dragonfly also reports this during a takeover.
     #[error("{site}: the cache is loading or taken over")]
     Loading {
         /// The site.
         site: SiteName,
     },
-    /// The server answered with an error: the command had no effect.
+    /// The server returned an error, and the command had no effect.
     #[error("{site}: the cache refused {command}: {detail}")]
     Refused {
         /// The site.
         site: SiteName,
         /// The command.
         command: String,
-        /// What it said.
+        /// The server's error message.
         detail: String,
     },
-    /// The answer has another form than expected.
-    #[error("{site}: the cache gave an answer to {command} that cannot be read: {detail}")]
+    /// The response has an unexpected format.
+    #[error("{site}: cannot parse the cache's response to {command}: {detail}")]
     Malformed {
         /// The site.
         site: SiteName,
         /// The command.
         command: String,
-        /// What is wrong.
+        /// The parse error.
         detail: String,
     },
 }
 
-/// A takeover that was not acknowledged. What became of it is not known unless nothing was sent (reports B64, B65).
+/// A takeover that was not acknowledged. Its result is unknown unless nothing was sent (reports B64, B65).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TakeoverError {
-    /// Provably nothing was asked of any server.
-    #[error("no takeover was asked for: {reason}")]
+    /// It is certain that no request was sent to any server.
+    #[error("the takeover was not started: {reason}")]
     NotSent {
-        /// Why.
+        /// Why the takeover was not started.
         reason: String,
     },
-    /// It was asked for, and no success was acknowledged to this process.
+    /// The takeover was requested, but its success was not acknowledged to this process.
     #[error("the takeover is not confirmed: {reason}")]
     Unconfirmed {
-        /// What was seen instead.
+        /// The response or error that was seen instead.
         reason: String,
     },
 }
 
-/// Cache servers. Every call is bounded by the adapter's timeouts; a takeover by its own.
+/// Access to cache servers. Every call is bounded by the adapter's timeouts, and a takeover by its own timeout.
 ///
-/// No call is ever repeated by the adapter: what may have had an effect is for the caller to look at.
+/// The adapter never retries a call. If a call may have taken effect, the caller must check.
 pub trait Cache: Clone + Send + Sync + 'static {
-    /// Everything a decision needs of a server, read now.
+    /// Reads the current server state that decisions need.
     fn observe(&self, at: &CacheAddress) -> impl Future<Output = Result<CacheReport, CacheError>> + Send;
 
     /// Whether `master` has every key of a sample of `replica`'s keys. Keys that are about to expire do not count.
@@ -123,18 +124,19 @@ pub trait Cache: Clone + Send + Sync + 'static {
         replica: &CacheAddress,
     ) -> impl Future<Output = Result<bool, CacheError>> + Send;
 
-    /// Whether the master would hand over to the replica: it lists the replica as online, and receives its acknowledgements.
+    /// Whether the master would hand over to the replica: it lists the replica as online, and receives its
+    /// acknowledgements.
     fn is_online(
         &self,
         replica: &CacheAddress,
         master: &CacheAddress,
     ) -> impl Future<Output = Result<bool, CacheError>> + Send;
 
-    /// Asks once for the takeover, waits for the answer and reads the target's role back. A target that leads already is
-    /// not asked: its `+OK` would prove nothing.
+    /// Requests the takeover once, waits for the reply, and verifies the target's role. No request is sent to a target
+    /// that is already a master, because its `+OK` would prove nothing.
     fn take_over(&self, takeover: &CacheTakeover) -> impl Future<Output = Result<CacheTaken, TakeoverError>> + Send;
 
-    /// Makes a server a replica of another: its own data goes. The link is not waited for.
+    /// Makes a server a replica of another, which discards its data. Does not wait for the replication link.
     fn follow(
         &self,
         replica: &CacheAddress,
@@ -148,11 +150,11 @@ pub trait Cache: Clone + Send + Sync + 'static {
         master: &CacheAddress,
     ) -> impl Future<Output = Result<(), CacheError>> + Send;
 
-    /// Makes a replica a master with what it has, whatever becomes of its old master: there may be two masters, so that one
-    /// must be fenced or gone.
+    /// Promotes a replica with the data that it has, regardless of its old master. The old master must be fenced or
+    /// have exited, or there will be two masters.
     fn lead(&self, replica: &CacheAddress) -> impl Future<Output = Result<(), CacheError>> + Send;
 
-    /// Ends the sessions of ordinary clients, so that they connect anew where the role is (report B67). Returns how many.
+    /// Disconnects ordinary clients, so that they reconnect to the current master (report B67). Returns their number.
     fn cut_clients(&self, at: &CacheAddress) -> impl Future<Output = Result<u64, CacheError>> + Send;
 
     /// Disconnects the clients that would block a takeover because they do not read their replies. Returns how many.

@@ -1,16 +1,16 @@
-//! The clock as a port, so that simulated time is time.
+//! The clock port, which lets simulations control time.
 
 use std::future::Future;
 use std::time::Duration;
 
 use bloodraven_types::Timestamp;
 
-/// Wall-clock moments for the record, a monotonic clock for budgets, and waiting.
+/// Wall-clock time for records, monotonic time for timeouts, and sleeping.
 pub trait Clock: Clone + Send + Sync + 'static {
-    /// The wall clock. Good for the record; never compared with another machine's.
+    /// The wall-clock time. Use it for records, and never compare it with another machine's clock.
     fn now(&self) -> Timestamp;
 
-    /// Time since an arbitrary start that never goes back.
+    /// The monotonic time since an arbitrary start.
     fn monotonic(&self) -> Duration;
 
     /// Completes after `duration`.

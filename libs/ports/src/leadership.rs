@@ -1,4 +1,4 @@
-//! Leadership: the Lease by which one replica of a program acts, and the question whether this one still may.
+//! Leader election: a controller's leader Lease, and the check that this process is still the leader.
 
 use std::fmt;
 use std::future::Future;
@@ -6,33 +6,34 @@ use std::sync::Arc;
 
 use bloodraven_types::{LeaderContent, LeaderLease};
 
-/// Why the Lease was not read or written.
+/// An error reading or writing a leader Lease.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeaderError {
-    /// Another writer has written since the version that the write was conditioned on.
-    #[error("the lease {lease} was changed by another replica since version {version}")]
+    /// The Lease has changed since the version that the write was conditional on.
+    #[error("the lease {lease} was changed by another pod since version {version}")]
     Conflict {
         /// The Lease's name.
         lease: String,
-        /// The version that the write was conditioned on; empty for a lease that was to be made.
+        /// The version that the write was conditional on. Empty if the write was to create the Lease.
         version: String,
     },
-    /// No answer, or a refusal. A write without an answer may have been accepted or may still be.
+    /// The request was refused or got no response. A write without a response may have been accepted, or may still be.
     #[error("the lease {lease} cannot be used: {detail}")]
     Failed {
         /// The Lease's name.
         lease: String,
-        /// What the server or the client said.
+        /// The error message of the server or the client.
         detail: String,
     },
 }
 
-/// One program's Lease. Reads are answered from storage; only accepted writes are proof.
+/// A controller's leader Lease. Reads are uncached, but only an accepted write is proof.
 pub trait LeaderStore: Clone + Send + Sync + 'static {
-    /// The Lease as it is now; none when it was never made.
+    /// Reads the current Lease. `None` if it does not exist.
     fn read_leader(&self) -> impl Future<Output = Result<Option<LeaderLease>, LeaderError>> + Send;
 
-    /// Writes over exactly the version `over`; without one the Lease is made, and must not exist. Never repeated.
+    /// Replaces exactly the version `over`. If `over` is `None`, creates the Lease, which must not exist. Never
+    /// retried.
     fn write_leader(
         &self,
         over: Option<&LeaderLease>,
@@ -40,15 +41,16 @@ pub trait LeaderStore: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<LeaderLease, LeaderError>> + Send;
 }
 
-/// Whether this process may act, asked right before anything is sent that can change something. Cheap to clone.
+/// Whether this process is still the leader. It is checked immediately before every request that can change something.
+/// Cheap to clone.
 ///
-/// A process that was paused goes on in the middle of what it did, perhaps long after another one has taken over: there is no
-/// other place where it can notice in time.
+/// A paused process resumes in the middle of its work, possibly long after another process has taken over. This check
+/// is its only chance to notice in time.
 #[derive(Clone)]
 pub struct Leadership(Arc<dyn Fn() -> bool + Send + Sync>);
 
 impl Leadership {
-    /// Leadership that lasts while `holds` says so.
+    /// Leadership that lasts while `holds` returns true.
     pub fn new(holds: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         Self(Arc::new(holds))
     }
@@ -58,8 +60,8 @@ impl Leadership {
         (self.0)()
     }
 
-    /// Returns at once while this process may act, and never afterwards: the task that asks is about to be dropped, and must draw no
-    /// conclusion from something that was not sent.
+    /// Returns immediately while this process is the leader, and otherwise never. The calling task is about to be
+    /// dropped, and must not draw conclusions from a request that was never sent.
     pub async fn or_never(&self) {
         if !self.holds() {
             std::future::pending::<()>().await;
@@ -67,7 +69,7 @@ impl Leadership {
     }
 }
 
-/// A process that is the only one of its kind always leads.
+/// Without leader election, the process is always the leader.
 impl Default for Leadership {
     fn default() -> Self {
         Self::new(|| true)

@@ -7,51 +7,52 @@ use bloodraven_types::group::SiteSpec;
 use bloodraven_types::lease::{Consented, Promise, SidecarStatus};
 use bloodraven_types::{GroupKey, LeaseContent, LeaseDuration, LeaseEpoch, SiteName, WriteLease};
 
-/// Why there is no answer of the lease's store, or none that helps.
+/// An error reading or writing the write lease.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeaseError {
-    /// Another writer has written since the version that the write was conditioned on, or has made or deleted the lease.
-    #[error("the write lease of {group} was changed by another program since version {version}")]
+    /// The lease was changed, created or deleted since the version that the write was conditional on.
+    #[error("the write lease of {group} was changed by another process since version {version}")]
     Conflict {
         /// The group.
         group: GroupKey,
-        /// The version that the write was conditioned on; empty for a lease that was to be made.
+        /// The version that the write was conditional on. Empty if the write was to create the Lease.
         version: String,
     },
-    /// The store refused the request: nothing was written.
-    #[error("the write lease of {group} was refused with {code}: {detail}")]
+    /// The API server refused the request, and nothing was written.
+    #[error("a request for the write lease of {group} was refused with {code}: {detail}")]
     Refused {
         /// The group.
         group: GroupKey,
         /// The HTTP status.
         code: u16,
-        /// What the server said.
+        /// The server's error message.
         detail: String,
     },
-    /// No answer. A write may have been accepted or may still be.
-    #[error("the write lease of {group} got no answer: {detail}")]
+    /// No response. A write may have been accepted, or may still be.
+    #[error("a request for the write lease of {group} got no response: {detail}")]
     NoAnswer {
         /// The group.
         group: GroupKey,
-        /// What the client said.
+        /// The client's error message.
         detail: String,
     },
-    /// The object is there and is no write lease of ours.
+    /// The object exists, but is not a valid write lease.
     #[error("the write lease of {group} cannot be read: {detail}")]
     Malformed {
         /// The group.
         group: GroupKey,
-        /// What is wrong.
+        /// The parse error.
         detail: String,
     },
 }
 
-/// The group's `Lease` object. Reads are answered from storage; only accepted writes are proof.
+/// The group's `Lease` object. Reads are uncached, but only an accepted write is proof.
 pub trait LeaseStore: Clone + Send + Sync + 'static {
-    /// The lease as it is now; none when it was never made.
+    /// Reads the current Lease. `None` if it does not exist.
     fn read_lease(&self, group: &GroupKey) -> impl Future<Output = Result<Option<WriteLease>, LeaseError>> + Send;
 
-    /// Writes over exactly the version `over`; without one the lease is made, and must not exist. Never repeated.
+    /// Replaces exactly the version `over`. If `over` is `None`, creates the Lease, which must not exist. Never
+    /// retried.
     fn write_lease(
         &self,
         group: &GroupKey,
@@ -59,7 +60,7 @@ pub trait LeaseStore: Clone + Send + Sync + 'static {
         content: &LeaseContent,
     ) -> impl Future<Output = Result<WriteLease, LeaseError>> + Send;
 
-    /// Goes the way of a write up to where it would be stored: whether the path of the lease is sound.
+    /// Performs a dry run of a write, to check that the lease could be written.
     fn rehearse_lease(
         &self,
         group: &GroupKey,
@@ -68,33 +69,33 @@ pub trait LeaseStore: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), LeaseError>> + Send;
 }
 
-/// Why a sidecar gave no answer that helps.
+/// An error from a request to a sidecar.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SidecarError {
-    /// No answer, or none of a sidecar that proves to be that site's.
-    #[error("the sidecar of \"{site}\" does not answer: {detail}")]
+    /// There was no response, or the peer could not prove that it is the site's sidecar.
+    #[error("the sidecar of \"{site}\" is unreachable: {detail}")]
     NoAnswer {
         /// The site.
         site: SiteName,
-        /// What the client said.
+        /// The client's error message.
         detail: String,
     },
-    /// It answered and does not do it.
-    #[error("the sidecar of \"{site}\" refuses: {detail}")]
+    /// The sidecar refused the request.
+    #[error("the sidecar of \"{site}\" refused the request: {detail}")]
     Refused {
         /// The site.
         site: SiteName,
-        /// What it said.
+        /// The sidecar's reason.
         detail: String,
     },
 }
 
-/// From how long before its end on the end of a sidecar's certificate is told.
-pub const CERTIFICATE_END_TOLD_FROM: Duration = Duration::from_secs(14 * 24 * 3600);
+/// How long before a sidecar's certificate expires the warnings start.
+pub const CERTIFICATE_EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(14 * 24 * 3600);
 
 /// The sidecars of sites, over mutually authenticated connections.
 pub trait Sidecars: Clone + Send + Sync + 'static {
-    /// Asks a candidate's sidecar to stay back for so long, counted from when the request reaches it.
+    /// Asks a candidate's sidecar to promise not to take over for `duration`, measured from when the request arrives.
     fn promise(
         &self,
         group: &GroupKey,
@@ -103,7 +104,7 @@ pub trait Sidecars: Clone + Send + Sync + 'static {
         duration: LeaseDuration,
     ) -> impl Future<Output = Result<Promise, SidecarError>> + Send;
 
-    /// Asks a candidate's sidecar to make no promise for an older epoch any more.
+    /// Asks a candidate's sidecar to consent to `epoch`, after which it makes no promises for older epochs.
     fn consent(
         &self,
         group: &GroupKey,
@@ -111,7 +112,7 @@ pub trait Sidecars: Clone + Send + Sync + 'static {
         epoch: LeaseEpoch,
     ) -> impl Future<Output = Result<Consented, SidecarError>> + Send;
 
-    /// What the sidecar says of itself.
+    /// Reads the sidecar's status.
     fn status(
         &self,
         group: &GroupKey,

@@ -1,11 +1,11 @@
-//! The ports: what the procedures ask of a database server, of a cache, of the group's record, of the write lease, of the bus, of
-//! publication and of the clock, in the words of the domain.
+//! The ports: the interfaces through which the procedures use MySQL servers, caches, the group's status, the write
+//! lease, the message bus, publication and the clock.
 //!
 //! ```text
 //! procedures ─► Database, Cache, GroupStore, Bus, Publication, Clock ◄─ adapters (real servers) and simulations
 //! ```
 //!
-//! A port never decides. Each says what happened, and in particular what is *not* known to have happened.
+//! A port makes no decisions. It reports results, and in particular when a result is *unknown*.
 
 mod allowed_hosts;
 mod bus;
@@ -34,7 +34,7 @@ pub use database::{
     ServerAddress, TableLocks,
 };
 pub use leadership::{LeaderError, LeaderStore, Leadership};
-pub use lease::{CERTIFICATE_END_TOLD_FROM, LeaseError, LeaseStore, SidecarError, Sidecars};
+pub use lease::{CERTIFICATE_EXPIRY_WARNING_PERIOD, LeaseError, LeaseStore, SidecarError, Sidecars};
 pub use local::{LocalDatabase, LocalError, LocalLook, SemiSyncWaits};
 pub use password::Password;
 pub use presence::{Actor, PresenceReply};

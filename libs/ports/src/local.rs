@@ -1,139 +1,147 @@
-//! The server beside a sidecar: looked at, fenced and guarded, never opened for writes.
+//! The sidecar's local MySQL server. The sidecar probes, fences and guards it, but never makes it writable.
 
 use std::future::Future;
 use std::time::Duration;
 
 use bloodraven_types::ServerUuid;
 
-/// What one look shows.
+/// The result of one probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LocalLook {
     /// `@@server_uuid`.
     pub server_uuid: ServerUuid,
-    /// Whether `read_only` or `super_read_only` reads OFF, and not only for a copy of another server's data: then no application has a
-    /// session, none could write, and a fence would leave half a copy. The program that makes the copy holds a lock as long as its session
-    /// lasts.
+    /// Whether `read_only` or `super_read_only` is OFF, unless the server is receiving a clone. During a clone, no
+    /// application is connected or could write, and a fence would leave the clone incomplete. The controller that runs
+    /// the clone holds a lock for as long as its session lasts.
     pub writable: bool,
     /// `@@GLOBAL.offline_mode`.
     pub offline_mode: bool,
-    /// Whether a run of the guard's event watches. The event of an older release has none that lasts.
+    /// Whether the guard's event is running and monitoring. An older release's event does not keep running.
     pub guard_watches: bool,
-    /// Whether the server is read-only by the guard's fence.
+    /// Whether the server is read-only because the guard fenced it.
     pub guard_has_fenced: bool,
 }
 
-/// What waits for semi-sync acknowledgements on a server that applications were shut out of.
+/// The semi-sync waits on a server that is in offline mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SemiSyncWaits {
     /// Whether commits wait for acknowledgements.
     pub enabled: bool,
-    /// How many do right now.
+    /// The number of commits that are waiting now.
     pub waiting: u64,
 }
 
-/// Why there is no answer.
+/// An error from the local server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LocalError {
-    /// No process listens, and the one that was seen before has ended, its sessions with it.
-    #[error("the server is gone: {0}")]
+    /// No process listens, and the previously seen process has exited along with its sessions.
+    #[error("the server has exited: {0}")]
     Gone(String),
-    /// It does not answer in time, or the connection broke. It may hang, and may acknowledge when it goes on.
-    #[error("the server does not answer: {0}")]
+    /// The request timed out, or the connection broke. The server may be hung, and may acknowledge commits when it
+    /// resumes.
+    #[error("the server is unreachable: {0}")]
     Silent(String),
-    /// It answered with an error.
+    /// The server returned an error.
     #[error("the server refused {statement:?} with {code}: {detail}")]
     Refused {
         /// The statement.
         statement: &'static str,
         /// The server's error number.
         code: u16,
-        /// What it said.
+        /// The server's error message.
         detail: String,
     },
 }
 
 impl LocalError {
-    /// What stands for the statement when it is the login that the server refuses.
+    /// The placeholder for the statement when the server rejects the login.
     pub const LOGIN: &'static str = "login";
 }
 
-/// The server beside a sidecar. Each call has a deadline of its own, and one that hangs delays no other.
+/// The sidecar's local MySQL server. Each call has its own deadline, and a call that hangs does not delay others.
 pub trait LocalDatabase: Send + Sync + 'static {
-    /// Looks at the server.
+    /// Probes the server.
     ///
     /// # Errors
-    /// When it is gone, silent, or refuses.
+    /// When the server has exited, is unreachable, or returns an error.
     fn look(&self) -> impl Future<Output = Result<LocalLook, LocalError>> + Send;
 
-    /// `super_read_only=ON` under `lock_wait_timeout=1`. It is not read back: that is the next look. The event scheduler begins anew
-    /// before: while it waits behind a backup's lock it holds one that the fence would wait for (X-FEN-02).
+    /// Sets `super_read_only=ON` under `lock_wait_timeout=1`. The next probe verifies the result. The Event Scheduler
+    /// is restarted first, because while it waits behind a backup lock it holds a lock that would block the fence
+    /// (X-FEN-02).
     ///
     /// # Errors
-    /// When it is gone, silent, or refuses, as it does when a lock is held for longer than a second.
+    /// When the server has exited, is unreachable, or returns an error, as it does when a lock is held for longer than
+    /// a second.
     fn fence(&self) -> impl Future<Output = Result<(), LocalError>> + Send;
 
-    /// `offline_mode=ON` ends every session that is not privileged. Commits that wait for semi-sync acknowledgements wait on and would hold
-    /// a fence up: they are to be [let go](Self::let_commits_go). None without the plugin: no commit waits then.
+    /// Sets `offline_mode=ON`, which kills every unprivileged session. Commits that wait for semi-sync acknowledgements
+    /// keep waiting and would block a fence, so they must be [released](Self::let_commits_go). Returns `None` if the
+    /// plugin is not loaded, in which case no commit waits.
     ///
     /// # Errors
-    /// When it is gone, silent, or refuses.
+    /// When the server has exited, is unreachable, or returns an error.
     fn shut_out(&self) -> impl Future<Output = Result<Option<SemiSyncWaits>, LocalError>> + Send;
 
-    /// Ends every session that is not privileged, replicas' too, which come back. What an application has written in an XA transaction could
-    /// still be prepared and committed on a fenced server (X-FEN-04).
+    /// Kills every unprivileged session, including those of replicas, which reconnect. Otherwise an application could
+    /// still prepare and commit an open XA transaction on a fenced server (X-FEN-04).
     ///
     /// # Errors
-    /// When it is gone, silent, or refuses.
+    /// When the server has exited, is unreachable, or returns an error.
     fn end_sessions(&self) -> impl Future<Output = Result<(), LocalError>> + Send;
 
-    /// Lets commits that wait for semi-sync acknowledgements go on without, and all that follow: once applications are shut out no client
-    /// is there any more to be told that they are durable (report B19). It may take a second.
+    /// Lets current and future commits complete without semi-sync acknowledgements. This is safe once applications are
+    /// disconnected, because no client is left to be told that the commits are durable (report B19). It may take a
+    /// second.
     ///
     /// # Errors
-    /// When it is gone, silent, or refuses.
+    /// When the server has exited, is unreachable, or returns an error.
     fn let_commits_go(&self) -> impl Future<Output = Result<(), LocalError>> + Send;
 
-    /// `offline_mode=OFF`: lets applications in again. With `semi_sync`, commits wait for acknowledgements again from then on: it is
-    /// for a server that is read-only by now.
+    /// Sets `offline_mode=OFF`, so that applications can connect again. With `semi_sync`, commits wait for
+    /// acknowledgements again. Call this only once the server is read-only.
     ///
     /// # Errors
-    /// When it is gone, silent, or refuses.
+    /// When the server has exited, is unreachable, or returns an error.
     fn let_in(&self, semi_sync: bool) -> impl Future<Output = Result<(), LocalError>> + Send;
 
-    /// Holds the guard's lock for as long as the session is heard of within this many seconds. Whether it is held.
+    /// Holds the guard's lock until the session has been idle for `wait_timeout_seconds`. Returns whether the lock is
+    /// held.
     ///
     /// # Errors
-    /// When it is gone, silent, or refuses.
+    /// When the server has exited, is unreachable, or returns an error.
     fn guard(&self, wait_timeout_seconds: u32) -> impl Future<Output = Result<bool, LocalError>> + Send;
 
-    /// Tells the guard that writes are allowed for so long from now: it fences at that end when no sidecar holds its lock, and not
-    /// before (X-LEASE-06). The server is asked for the time with each look.
+    /// Tells the guard that writes are allowed for `left` from now. If no sidecar holds its lock, the guard fences when
+    /// that time expires, and not earlier (X-LEASE-06). Each probe reads the server's time.
     ///
     /// # Errors
-    /// When it is gone, silent, or refuses, as the server of an older release does, which has no table for it.
+    /// When the server has exited, is unreachable, or returns an error. A server prepared by an older release returns
+    /// an error because it lacks the table.
     fn tell_guard(&self, left: Duration) -> impl Future<Output = Result<(), LocalError>> + Send;
 
-    /// Lets the guard fence at once, beside the sidecar's own fence: it may end the sessions of administrators, which hold a fence up that
-    /// `offline_mode` does not end. The event of an older release fences as well when no sidecar holds its lock.
+    /// Makes the guard fence immediately, in addition to the sidecar's own fence. The guard can kill administrators'
+    /// sessions, which block a fence and survive `offline_mode`. An older release's event also fences when no sidecar
+    /// holds its lock.
     ///
     /// # Errors
-    /// When it is gone, silent, or refuses.
+    /// When the server has exited, is unreachable, or returns an error.
     fn let_guard_fence(&self) -> impl Future<Output = Result<(), LocalError>> + Send;
 
-    /// Lets the event scheduler reckon anew when its events are due: it sleeps until moments of the wall clock that it has set
-    /// itself, and a step back of that clock makes them late by as much. One that is off stays off. The guard's run sleeps by that clock
-    /// too, so another one takes its place.
+    /// Restarts the Event Scheduler so that it recalculates when events are due. It sleeps until wall-clock times, so a
+    /// backward clock step delays events by the same amount. A disabled scheduler stays disabled. The running guard
+    /// also sleeps on that clock, so it is replaced too.
     ///
     /// # Errors
-    /// When it is gone, silent, or refuses.
+    /// When the server has exited, is unreachable, or returns an error.
     fn restart_events(&self) -> impl Future<Output = Result<(), LocalError>> + Send;
 
-    /// The privileges of the account that a fence needs and that it lacks.
+    /// The privileges that a fence needs and the account lacks.
     ///
     /// # Errors
-    /// When it is gone, silent, or refuses.
+    /// When the server has exited, is unreachable, or returns an error.
     fn missing_privileges(&self) -> impl Future<Output = Result<Vec<&'static str>, LocalError>> + Send;
 
-    /// Ends the server's process at once, where it is known.
+    /// Kills the server's process immediately, if the process is known.
     fn kill(&self);
 }

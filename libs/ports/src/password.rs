@@ -1,27 +1,28 @@
-//! A password that may be replaced while the program runs.
+//! A password that can be rotated while the process runs.
 
 use std::fmt;
 use std::sync::Arc;
 
 use secrecy::SecretString;
 
-/// A password as it is now. Adapters ask for it at each login, so that a replaced one needs no restart. Cheap to clone.
+/// A source of the current password. Adapters read it at each login, so rotation needs no restart. Cheap to clone.
 #[derive(Clone)]
 pub struct Password(Arc<dyn Fn() -> SecretString + Send + Sync>);
 
 impl Password {
-    /// The password that `read` gives. It is asked on the way to a server that may have to be fenced, so it must not wait.
+    /// A password supplied by `read`. The function is called before connecting to a server that may need fencing, so it
+    /// must not block.
     pub fn new(read: impl Fn() -> SecretString + Send + Sync + 'static) -> Self {
         Self(Arc::new(read))
     }
 
-    /// The password as it is now.
+    /// The current password.
     pub fn now(&self) -> SecretString {
         (self.0)()
     }
 }
 
-/// One that never changes.
+/// A fixed password.
 impl From<SecretString> for Password {
     fn from(secret: SecretString) -> Self {
         Self::new(move || secret.clone())

@@ -1,23 +1,23 @@
-//! Signs of life: whether an actor answers right now. They only ever delay: no decision to change a server rests on one.
+//! Liveness checks of controllers. They can only delay an operation: no decision to change a server depends on one.
 
 use bloodraven_types::{GroupKey, Timestamp};
 
-/// The program that is asked.
+/// The subject of a liveness check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Actor<'a> {
-    /// Any process of that program.
+    /// Any process of the named controller.
     Binary(&'a str),
-    /// The topology manager's actor of one group.
+    /// The topology manager's actor for one group.
     TopologyManager(&'a GroupKey),
 }
 
-/// What came back.
+/// The result of a liveness check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PresenceReply {
-    /// It is there and can do its work. An older release does not say what its clock shows.
+    /// The actor is ready. Contains its wall-clock time, which older releases do not report.
     Ready(Option<Timestamp>),
-    /// It is there and cannot yet.
+    /// The actor is running but not ready.
     NotReady,
-    /// No answer came in time.
+    /// The actor did not respond in time.
     Absent,
 }

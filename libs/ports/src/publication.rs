@@ -1,4 +1,4 @@
-//! Publication: what tells clients where the primary is.
+//! Publication: the labels, DNS records and taints that direct clients to the primary.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, ready};
@@ -17,11 +17,11 @@ pub enum PodRole {
     Primary,
     /// Behind the `-replicas` Service.
     Replica,
-    /// Behind neither: the site is fenced and the role is moving.
+    /// Behind neither Service: the site is fenced during a failover.
     Fenced,
 }
 
-/// What the pods of one site are labelled with.
+/// The labels of one site's pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PodLabels {
     /// `shipstream.io/role`.
@@ -30,30 +30,32 @@ pub struct PodLabels {
     pub readable: bool,
 }
 
-/// What could not be published. It is tried again by the level-triggered publisher.
+/// A publication failure. The level-triggered publisher retries it.
 #[derive(Debug, thiserror::Error)]
 #[error("{what} of {group}: {detail}")]
 pub struct PublicationError {
-    /// What was to be changed.
+    /// The item that could not be changed.
     pub what: String,
     /// `namespace/name`.
     pub group: String,
-    /// What the API server or the name server said.
+    /// The error message of the API server or the name server.
     pub detail: String,
 }
 
-/// Asks whether a decision still stands, and why not. The process that decided may have stood still since.
+/// Checks that a decision is still valid, and returns the reason if not. The process may have been paused since it
+/// decided.
 pub type StillStands<'a> = dyn Fn() -> BoxFuture<'a, Result<(), String>> + Send + Sync + 'a;
 
-/// The answer of a caller that decides this moment.
+/// A [`StillStands`] check that always passes, for a caller that has only just decided.
 pub fn stands() -> BoxFuture<'static, Result<(), String>> {
     Box::pin(ready(Ok(())))
 }
 
 /// Labels and DNS. Both calls change only what differs.
 pub trait Publication: Clone + Send + Sync + 'static {
-    /// Labels the pods of each named site; a site without pods is no error. Returns how many were changed. A call that changes some may
-    /// miss pods that have come since the one before; one that finds nothing to change has looked for them.
+    /// Labels the pods of each named site, and returns the number changed. A site without pods is not an error. A call
+    /// that changes some pods may miss pods created since the previous call. A call that changes nothing has listed
+    /// them again.
     fn set_labels(
         &self,
         group: &Group,
@@ -62,8 +64,8 @@ pub trait Publication: Clone + Send + Sync + 'static {
 
     /// Points the group's DNS record at the site's `lbIP`. Returns whether the record was changed.
     ///
-    /// Clients keep what they are told here for a while, so no old decision may get through: `still` is asked after the record was
-    /// looked at, and the change holds only over what was seen then.
+    /// Clients cache DNS responses, so a stale decision must never be published. `still` is checked after the record is
+    /// read, and the update is conditional on the record that was read.
     fn set_dns<'a>(
         &self,
         group: &Group,
@@ -72,7 +74,7 @@ pub trait Publication: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<bool, PublicationError>> + Send;
 }
 
-/// The keys that updates of DNS records are signed with.
+/// The TSIG keys that sign DNS updates.
 pub trait DnsKeys: Clone + Send + Sync + 'static {
     /// The key that the group names, in base64.
     fn dns_key(
@@ -85,22 +87,22 @@ pub trait DnsKeys: Clone + Send + Sync + 'static {
 /// The address that the group's DNS record has while the site is primary.
 ///
 /// # Errors
-/// With what is wrong with the site's `lbIP`.
+/// When the site is unknown, or its `lbIP` is missing or invalid.
 pub fn client_address(group: &Group, name: &SiteName) -> Result<IpAddr, String> {
     let site = group
         .site(name)
-        .ok_or_else(|| format!("{name} is no site of the group"))?;
+        .ok_or_else(|| format!("the group has no site named {name}"))?;
     let text = site.lb_ip.as_deref().ok_or_else(|| format!("{name} has no lbIP"))?;
     text.parse()
-        .map_err(|_| format!("{name} has the lbIP {text:?}, which is no IP address"))
+        .map_err(|_| format!("{name} has the lbIP {text:?}, which is not an IP address"))
 }
 
-/// What was done to the taint of a node.
+/// A change to a node's taint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TaintAction {
-    /// It was put on.
+    /// The taint was added.
     Add,
-    /// It was taken off.
+    /// The taint was removed.
     Remove,
 }
 
@@ -111,30 +113,30 @@ pub struct TaintChange {
     pub site: SiteName,
     /// The node.
     pub node: String,
-    /// What was done.
+    /// Whether the taint was added or removed.
     pub action: TaintAction,
 }
 
-/// What became of the taints. Part of it may be done where the rest is not.
+/// The result of a taint update, which may have succeeded only in part.
 #[derive(Debug, Default)]
 pub struct TaintOutcome {
-    /// What was changed.
+    /// The changes that were made.
     pub changes: Vec<TaintChange>,
-    /// What could not be; it is tried again.
+    /// The failure, if any. The update is retried.
     pub problem: Option<PublicationError>,
 }
 
-/// The taint `shipstream.io/db-readonly-<group>` of nodes, which keeps applications where the primary is.
+/// The node taint `shipstream.io/db-readonly-<group>`, which keeps applications on the primary's nodes.
 pub trait NodeTaints: Clone + Send + Sync + 'static {
-    /// Makes the group's taint be on the nodes of the sites that say so, and on no other node. Without `sites` nodes that a site selects
-    /// stay as they are.
+    /// Puts the group's taint on the nodes of the sites marked `true`, and removes it from all other nodes. If `sites`
+    /// is `None`, nodes that any site selects are left unchanged.
     fn set_taints(
         &self,
         group: &Group,
         sites: Option<&BTreeMap<SiteName, bool>>,
     ) -> impl Future<Output = TaintOutcome> + Send;
 
-    /// Takes the taint of a group off every node.
+    /// Removes a group's taint from every node.
     fn clear_taints(&self, group: &GroupKey) -> impl Future<Output = TaintOutcome> + Send;
 
     /// The groups that have a taint on some node, whether or not they still exist.
@@ -144,18 +146,18 @@ pub trait NodeTaints: Clone + Send + Sync + 'static {
 /// The labels of a cache's pods: `shipstream.io/dragonfly-role` and `shipstream.io/dragonfly-traffic`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CacheLabels {
-    /// What the cache is.
+    /// The cache's role.
     pub role: CacheSiteRole,
-    /// Whether the group's cache Service leads there.
+    /// Whether the group's cache Service routes to these pods.
     pub traffic: bool,
 }
 
 /// A pod of a site's cache.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CachePod {
-    /// Its UID.
+    /// The pod's UID.
     pub uid: String,
-    /// Another operator that manages its replication.
+    /// Another operator that manages the pod's replication, if any.
     pub manager: Option<String>,
 }
 
@@ -168,7 +170,7 @@ pub trait CachePublication: Clone + Send + Sync + 'static {
         labels: &BTreeMap<SiteName, CacheLabels>,
     ) -> impl Future<Output = Result<u32, PublicationError>> + Send;
 
-    /// The cache pods of a site, read now. None for a cache that runs outside the cluster.
+    /// The current cache pods of a site. Empty for a cache that runs outside the cluster.
     fn cache_pods(
         &self,
         group: &Group,

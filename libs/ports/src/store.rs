@@ -1,4 +1,4 @@
-//! The group's record: uncached reads and conditioned writes of the `MysqlFailoverGroup`.
+//! The group store: uncached reads and conditional writes of a `MysqlFailoverGroup`.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -13,16 +13,16 @@ use crate::lease::LeaseStore;
 /// Annotation keys to set (`Some`) or remove (`None`).
 pub type AnnotationChanges = BTreeMap<String, Option<String>>;
 
-/// What the topology manager writes: observations only, never the run.
+/// The status fields that the topology manager writes. They are observations only, never the run record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SitesUpdate {
-    /// The unique writable promotable site.
+    /// The only promotable site that is writable.
     pub active_site: Option<SiteName>,
-    /// What is known of each site.
+    /// The observed state of each site.
     pub sites: Vec<SiteStatus>,
 }
 
-/// Why a read or write has no result.
+/// An error reading or writing a group.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// The object is at another version (409), or another object has the name: the write did not happen.
@@ -30,7 +30,7 @@ pub enum StoreError {
     Conflict {
         /// `namespace/name`.
         group: String,
-        /// The version that the write was conditioned on.
+        /// The version that the write was conditional on.
         version: String,
     },
     /// There is no such object.
@@ -46,15 +46,15 @@ pub enum StoreError {
         group: String,
         /// The HTTP status.
         code: u16,
-        /// What it said.
+        /// The server's error message.
         detail: String,
     },
     /// Timeout, connection lost, 5xx: a write may have happened or may still happen (PF-DUR-02).
-    #[error("it is not known whether a request for {group} was carried out: {detail}")]
+    #[error("the result of a request for {group} is unknown: {detail}")]
     Ambiguous {
         /// `namespace/name`.
         group: String,
-        /// What the client said.
+        /// The client's error message.
         detail: String,
     },
     /// The object cannot be read as a group.
@@ -62,31 +62,31 @@ pub enum StoreError {
     Malformed {
         /// `namespace/name`.
         group: String,
-        /// The field and what is wrong with it.
+        /// The invalid field and its problem.
         detail: String,
     },
 }
 
-/// What was seen of the deployment holds.
+/// A watch event for deployment holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HoldEvent {
-    /// These are all that there are.
+    /// The complete list of holds.
     Listed(Vec<DeploymentHold>),
-    /// It was taken or renewed.
+    /// A hold was taken or renewed.
     Applied(Box<DeploymentHold>),
-    /// It is gone.
+    /// A hold was deleted.
     Deleted {
-        /// Which.
+        /// The Lease's UID.
         uid: ObjectUid,
-        /// The group that it held.
+        /// The group that the hold applied to.
         group: GroupKey,
     },
 }
 
 /// The Leases that are deployment holds.
 pub trait HoldStore: Clone + Send + Sync + 'static {
-    /// Ends the hold, provided that it is still the version that was watched: one renewed in the meantime stands. Returns
-    /// whether this call has ended it. After an error it is to be tried again.
+    /// Deletes the hold if it is still at the watched version, so a hold that was renewed in the meantime survives.
+    /// Returns whether this call deleted it. The caller must retry after an error.
     fn end_hold(&self, hold: &DeploymentHold) -> impl Future<Output = Result<bool, StoreError>> + Send;
 }
 
@@ -95,24 +95,26 @@ pub trait GroupStore: LeaseStore {
     /// Reads the object from the API server now.
     fn get(&self, key: &GroupKey) -> impl Future<Output = Result<Group, StoreError>> + Send;
 
-    /// Lists the deployment holds of this very object from the API server now: those that stand, expired or not (PF-ADM-07).
+    /// Lists the existing deployment holds of this object from the API server, including expired ones (PF-ADM-07).
     fn deployment_holds(&self, group: &Group) -> impl Future<Output = Result<Vec<DeploymentHold>, StoreError>> + Send;
 
-    /// Replaces the whole status, conditioned on `group`'s version and uid, and returns the object as committed (PF-DUR-01).
+    /// Replaces the whole status, conditional on `group`'s version and UID, and returns the object as committed
+    /// (PF-DUR-01).
     fn write_status(
         &self,
         group: &Group,
         status: &GroupStatus,
     ) -> impl Future<Output = Result<Group, StoreError>> + Send;
 
-    /// Changes annotations, conditioned on `group`'s version and uid, and returns the object as committed.
+    /// Changes annotations, conditional on `group`'s version and UID, and returns the object as committed.
     fn write_annotations(
         &self,
         group: &Group,
         changes: &AnnotationChanges,
     ) -> impl Future<Output = Result<Group, StoreError>> + Send;
 
-    /// Writes observations. Conditioned on the uid only: it never touches the run, and never makes the run's writer wrong.
+    /// Writes observations, conditional only on the UID. It never touches the run record, so it cannot invalidate the
+    /// status writer's view of the run.
     fn write_sites(
         &self,
         key: &GroupKey,
@@ -120,7 +122,7 @@ pub trait GroupStore: LeaseStore {
         update: &SitesUpdate,
     ) -> impl Future<Output = Result<(), StoreError>> + Send;
 
-    /// Writes what is known of the caches. Conditioned as [`GroupStore::write_sites`] is.
+    /// Writes the observed state of the caches, with the same precondition as [`GroupStore::write_sites`].
     fn write_dragonfly(
         &self,
         key: &GroupKey,

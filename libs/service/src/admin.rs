@@ -1,9 +1,9 @@
-//! The HTTP endpoints of every program, plain and without side effects:
+//! The HTTP endpoints of every component. They use plain HTTP and have no side effects:
 //!
-//! | path | answers |
+//! | path | response |
 //! |---|---|
-//! | `/livez` | 200 while every registered loop shows itself in time, else 503 and the silent ones |
-//! | `/readyz` | 200 when every check holds, else 503 and the failing ones |
+//! | `/livez` | 200 while every registered loop sends its heartbeat in time, else 503 and the stalled loops |
+//! | `/readyz` | 200 when every check passes, else 503 and the failing checks |
 //! | `/metrics` | Prometheus text |
 //! | `/configz` | the effective configuration with origins, secrets redacted |
 
@@ -33,7 +33,8 @@ struct Endpoints {
     configuration: Arc<str>,
 }
 
-/// Binds the address and serves until `stop`. Returns the address with the real port, also when 0 was asked for.
+/// Binds the address and serves until `stop` is cancelled. Returns the bound address, with the actual port if 0 was
+/// given.
 pub(crate) fn serve(
     address: SocketAddr,
     health: Health,
@@ -55,13 +56,13 @@ pub(crate) fn serve(
             .route("/metrics", get(render_metrics))
             .route("/configz", get(configz))
             .with_state(endpoints);
-        // Outside of the tracked tasks: probes and metrics are answered to the end of the drain, and it never keeps one waiting.
+        // Not a tracked task: probes and metrics are served until the drain ends, and this task never delays shutdown.
         tokio::spawn(async move {
             if let Some(Err(error)) = stop
                 .run_until_cancelled(axum::serve(listener, router).into_future())
                 .await
             {
-                tracing::error!(%error, "admin endpoints ended");
+                tracing::error!(%error, "admin server failed");
             }
         });
         Ok(address)
@@ -82,7 +83,8 @@ fn report(what: &str, failing: Vec<Failing>) -> Response {
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     };
-    // hyper keeps its own date until a clock that was set back has passed it again, and so would show a wrong clock after its correction.
+    // After the clock is set back, hyper keeps its cached date until the clock catches up, and would report the
+    // uncorrected time.
     let date = DateTimePrinter::new().timestamp_to_rfc9110_string(&wall()).ok();
     (
         status,
@@ -167,7 +169,7 @@ mod tests {
         );
     }
 
-    /// `/livez` turns to 503 when a loop has been silent for longer than its bound, and names it.
+    /// `/livez` returns 503 and names the loop when a heartbeat is overdue.
     #[tokio::test]
     async fn liveness_over_http() {
         let _errors = expect_no_errors();
@@ -182,7 +184,7 @@ mod tests {
         assert_eq!(fetch(admin, "/livez").await.0, 200);
     }
 
-    /// The other endpoints answer what they were given; the rest is 404.
+    /// `/configz` and `/metrics` are served, and unknown paths return 404.
     #[tokio::test]
     async fn configuration_and_metrics() {
         let _errors = expect_no_errors();

@@ -1,4 +1,4 @@
-//! The command line that every program has. All keys can be set by it: the frequent ones by a flag of their own, the others by `--set`.
+//! The command line shared by all components. Common keys have their own flag, and `--set` sets any key.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -8,18 +8,18 @@ use clap::{Args, Command, FromArgMatches};
 
 use crate::config::{LogFormat, Setting, Sources};
 
-/// Flags shared by all binaries; flatten them into a parser of your own, or let [`crate::Service`] do it all.
+/// Flags shared by all binaries. Flatten them into your own parser, or let [`crate::Service`] parse them.
 #[derive(Args, Clone, Debug, Default)]
 pub struct CommonArgs {
     /// Configuration file (TOML); also BLOODRAVEN_CONFIG
     #[arg(long, value_name = "PATH")]
     pub config: Option<PathBuf>,
 
-    /// Format of the log lines
+    /// Log format
     #[arg(long, value_enum)]
     pub log_format: Option<LogFormat>,
 
-    /// What is logged, such as info,bloodraven_fencer=debug
+    /// Log filter, such as info,bloodraven_fencer=debug
     #[arg(long, value_name = "DIRECTIVES")]
     pub log_filter: Option<String>,
 
@@ -31,15 +31,15 @@ pub struct CommonArgs {
     #[arg(long, value_name = "PATH")]
     pub kubeconfig: Option<PathBuf>,
 
-    /// The only namespace to look after; default: all
+    /// Manage groups in this namespace only; default: all namespaces
     #[arg(long, value_name = "NAME")]
     pub namespace: Option<String>,
 
-    /// A server of the message bus; repeat it for each
+    /// URL of a NATS server; repeatable
     #[arg(long = "bus-url", value_name = "URL")]
     pub bus_urls: Vec<String>,
 
-    /// Set any key of the configuration, such as mysql.connect-timeout=3s; repeatable
+    /// Set any configuration key, such as mysql.connect-timeout=3s; repeatable
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = key_value)]
     pub settings: Vec<(String, String)>,
 
@@ -49,7 +49,7 @@ pub struct CommonArgs {
 }
 
 impl CommonArgs {
-    /// Adds the file and the flags to what the environment says.
+    /// Adds the configuration file and the flags to `sources`.
     pub fn add_to(&self, sources: &mut Sources) {
         sources.file.clone_from(&self.config);
         let path = |path: &PathBuf| path.to_string_lossy().into_owned();
@@ -93,18 +93,18 @@ impl CommonArgs {
 ///
 /// # Errors
 ///
-/// What clap has to say, which includes the texts of `--help` and `--version`.
+/// Returns clap's error, which also carries the output of `--help` and `--version`.
 pub(crate) fn parse(
     name: &'static str,
     version: &'static str,
     purpose: &'static str,
     args: Vec<OsString>,
 ) -> Result<CommonArgs, clap::Error> {
-    // The flags come first: they bring their own comment as the description.
+    // Add the flags first, or their doc comment would overwrite the description.
     let flags = CommonArgs::augment_args(Command::new(name));
     let command = flags.version(version).about(purpose).after_help(
-        "Every key of the configuration can be set in the file, as an environment variable \
-         (mysql.connect-timeout is BLOODRAVEN_MYSQL__CONNECT_TIMEOUT) or by --set. The later of these wins.",
+        "Every configuration key can be set in the file, as an environment variable \
+         (mysql.connect-timeout is BLOODRAVEN_MYSQL__CONNECT_TIMEOUT) or with --set, in increasing order of precedence.",
     );
     CommonArgs::from_arg_matches(&command.try_get_matches_from(args)?)
 }
@@ -112,13 +112,13 @@ pub(crate) fn parse(
 fn key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().to_owned(), value.to_owned())),
-        Some(_) | None => Err("KEY=VALUE is expected".to_owned()),
+        Some(_) | None => Err("expected KEY=VALUE".to_owned()),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    /// The help begins with what the program is for.
+    /// The help starts with the component's purpose.
     #[test]
     fn help_names_the_purpose() {
         for flag in ["-h", "--help"] {

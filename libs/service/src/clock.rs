@@ -1,4 +1,4 @@
-//! The clock of the machine: the only place that reads wall time.
+//! The system clock, and the only place that reads wall time.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use bloodraven_types::Timestamp;
 use nix::sys::time::TimeSpec;
 use nix::time::{ClockId, clock_gettime};
 
-/// The [`Clock`] of production. Cheap to copy; copies share the start of their monotonic time.
+/// The production [`Clock`]. Cheap to copy; copies share the same monotonic origin.
 ///
-/// Monotonic time includes the time the machine was suspended: a program that runs again after it must not believe that its write lease has
-/// stood still meanwhile.
+/// Monotonic time includes time spent suspended, so that a resumed process does not assume that its write lease is
+/// still valid.
 #[derive(Clone, Copy, Debug)]
 pub struct SystemClock {
     start: Duration,
@@ -63,7 +63,7 @@ pub(crate) fn wall() -> jiff::Timestamp {
 mod tests {
     use super::*;
 
-    /// Monotonic time begins near zero, goes on while sleeping and is shared by copies.
+    /// Monotonic time advances during sleep and is shared by copies.
     #[tokio::test]
     async fn monotonic_time_goes_on() {
         let clock = SystemClock::new();

@@ -1,11 +1,12 @@
-//! Errors at the edge of a program: any error in, its whole chain of causes out.
+//! Top-level error handling: a boxed error type and formatting of its chain of causes.
 
 use std::error::Error;
 
-/// Any error that a task may end with; `anyhow::Error` and every `thiserror` type turn into it by `?`.
+/// Any error that a task may return. `?` converts `anyhow::Error` and every `thiserror` type into it.
 pub type BoxError = Box<dyn Error + Send + Sync + 'static>;
 
-/// The error and all its causes on one line, `outer: inner: innermost`. A cause whose text the error has already is left out.
+/// Formats the error and its causes on one line: `outer: inner: innermost`. Skips causes whose text is already
+/// included.
 pub fn chain(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

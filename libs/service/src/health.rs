@@ -1,6 +1,6 @@
-//! Liveness and readiness: what `/livez` and `/readyz` answer from.
+//! The liveness and readiness state behind `/livez` and `/readyz`.
 //!
-//! Ready means that every named check says so; alive means that every registered loop has shown itself within its bound.
+//! The process is ready when every check passes, and alive when every registered loop has sent its heartbeat in time.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -35,12 +35,12 @@ struct Beat {
     last: Instant,
 }
 
-/// Something that is not as it should be, as the endpoints list it.
+/// A failing check or stalled loop, as listed by the endpoints.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Failing {
     /// The name of the check or loop.
     pub name: String,
-    /// What is wrong with it.
+    /// Why it is failing.
     pub reason: String,
 }
 
@@ -51,7 +51,8 @@ pub struct ReadinessCheck {
     state: Arc<Mutex<State>>,
 }
 
-/// Shows that one loop still turns. Dropping it ends the watch: [`crate::Tasks::spawn_loop`] is for a loop that must not end.
+/// Shows that a loop is making progress. Dropping it stops the monitoring; use [`crate::Tasks::spawn_loop`] for a loop
+/// that must not exit.
 #[derive(Debug)]
 pub struct Heartbeat {
     id: u64,
@@ -60,8 +61,8 @@ pub struct Heartbeat {
 }
 
 impl Health {
-    /// Adds a check, which fails as "starting" until [`ReadinessCheck::ready`] is called. Register before the first await, so
-    /// that the program is never ready without it.
+    /// Adds a check, which fails as "starting" until [`ReadinessCheck::ready`] is called. Register it before the first
+    /// await, so that the process is never ready without it.
     pub fn check(&self, name: impl Into<String>) -> ReadinessCheck {
         let name = name.into();
         self.added
@@ -97,7 +98,7 @@ impl Health {
         }
     }
 
-    /// What keeps the process from being ready; empty when it is.
+    /// The reasons why the process is not ready. Empty if it is ready.
     pub fn not_ready(&self) -> Vec<Failing> {
         let state = lock(&self.state);
         if state.stopping {
@@ -121,7 +122,7 @@ impl Health {
         state.checks.iter().filter_map(failing).collect()
     }
 
-    /// The loops that have not shown themselves in time; empty when all have.
+    /// The loops whose heartbeat is overdue.
     pub fn not_alive(&self) -> Vec<Failing> {
         let now = Instant::now();
         let state = lock(&self.state);
@@ -130,7 +131,7 @@ impl Health {
             (silence > beat.bound).then(|| Failing {
                 name: beat.name.clone(),
                 reason: format!(
-                    "silent for {:.1} s, bound {:.1} s",
+                    "no heartbeat for {:.1} s (limit {:.1} s)",
                     silence.as_secs_f64(),
                     beat.bound.as_secs_f64()
                 ),
@@ -139,7 +140,7 @@ impl Health {
         state.heartbeats.values().filter_map(silent).collect()
     }
 
-    /// The same health, for work that can end before the process does: [`Health::forget`] then takes its checks off the list.
+    /// A handle for work that can end before the process does. [`Health::forget`] removes the checks added through it.
     pub(crate) fn scope(&self) -> Self {
         Self {
             state: Arc::clone(&self.state),
@@ -147,45 +148,45 @@ impl Health {
         }
     }
 
-    /// Takes every check off the list that this handle has added.
+    /// Removes every check that was added through this handle.
     pub(crate) fn forget(&self) {
         let added = std::mem::take(&mut *self.added.lock().unwrap_or_else(PoisonError::into_inner));
         lock(&self.state).checks.retain(|name, _| !added.contains(name));
     }
 
-    /// The body of the program has returned: one without checks is ready now.
+    /// Records that the body has returned. A component without checks is now ready.
     pub(crate) fn started(&self) {
         lock(&self.state).started = true;
     }
 
-    /// From now on the process is not ready, whatever the checks say.
+    /// Marks the process as not ready from now on, regardless of its checks.
     pub(crate) fn stopping(&self) {
         lock(&self.state).stopping = true;
     }
 }
 
 impl ReadinessCheck {
-    /// The condition holds.
+    /// Marks the check as passing.
     pub fn ready(&self) {
         lock(&self.state).checks.insert(self.name.clone(), None);
     }
 
-    /// The condition does not hold, for this reason.
+    /// Marks the check as failing for `reason`.
     pub fn unready(&self, reason: impl Into<String>) {
         lock(&self.state).checks.insert(self.name.clone(), Some(reason.into()));
     }
 }
 
 impl Heartbeat {
-    /// Shows that the loop is turning.
+    /// Records a heartbeat.
     pub fn beat(&self) {
         if let Some(beat) = lock(&self.state).heartbeats.get_mut(&self.id) {
             beat.last = Instant::now();
         }
     }
 
-    /// Awaits something that may rightly take long, such as the next message, and beats meanwhile. Do not wrap work in it:
-    /// work that hangs is what the heartbeat is to show.
+    /// Awaits something that may legitimately take long, such as the next message, and sends heartbeats meanwhile. Do
+    /// not wrap work in it: the heartbeat exists to detect work that hangs.
     pub async fn idle<F: Future>(&self, waiting: F) -> F::Output {
         let mut waiting = pin!(waiting);
         let mut tick = tokio::time::interval((self.bound / 3).max(Duration::from_millis(1)));
@@ -242,7 +243,7 @@ mod tests {
         assert_eq!(names(health.not_ready()), ["process: stopping"]);
     }
 
-    /// A program without checks is ready once its body has returned.
+    /// A component without checks is ready once its body has returned.
     #[test]
     fn without_checks_ready_means_started() {
         let health = Health::default();
@@ -258,7 +259,10 @@ mod tests {
         tokio::time::advance(Duration::from_secs(5)).await;
         assert!(health.not_alive().is_empty());
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert_eq!(names(health.not_alive()), ["poll: silent for 6.0 s, bound 5.0 s"]);
+        assert_eq!(
+            names(health.not_alive()),
+            ["poll: no heartbeat for 6.0 s (limit 5.0 s)"]
+        );
         poll.beat();
         assert!(health.not_alive().is_empty());
         tokio::time::advance(Duration::from_secs(6)).await;
@@ -266,7 +270,7 @@ mod tests {
         assert!(health.not_alive().is_empty());
     }
 
-    /// Waiting long for a message is no silence.
+    /// A long wait for a message does not count as a stall.
     #[tokio::test(start_paused = true)]
     async fn an_idle_loop_is_alive() {
         let health = Health::default();

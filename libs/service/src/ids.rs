@@ -1,8 +1,8 @@
-//! Fresh ids. Version 7 UUIDs, so that ids sort by the time they were made.
+//! Id generation. Ids are version 7 UUIDs, so they sort by creation time.
 
 use uuid::Uuid;
 
-/// Where ids come from. Cheap to copy; deterministic code takes ids as arguments instead.
+/// Generates ids. Cheap to copy. Deterministic code takes ids as arguments instead.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct IdSource(());
 
@@ -18,7 +18,7 @@ impl IdSource {
 mod tests {
     use super::*;
 
-    /// Ids made one after the other sort in that order, within a millisecond too.
+    /// Ids sort in creation order, even within one millisecond.
     #[test]
     fn ids_ascend() {
         let source = IdSource::default();

@@ -1,13 +1,15 @@
-//! What every program of Bloodraven shares, so that a `main` is one screen and all of them start, report and stop alike.
+//! The runtime shared by all Bloodraven components, so that each `main` is short and all of them start, report and stop
+//! the same way.
 //!
 //! ```text
 //! args ─► config ─► telemetry, metrics ─► admin endpoints ─► body: tasks, health ─► signal or failure ─► drain ─► exit code
 //! ```
 //!
-//! This crate knows no bus, no API server and no database: a body connects what it needs through the adapters. It is the only
-//! crate that reads the wall clock, makes random ids, installs signal handlers and global recorders.
+//! This crate does not depend on the bus, the API server or MySQL: a component's body connects to those through the
+//! adapters. It is the only crate that reads the wall clock, generates random ids, and installs signal handlers and
+//! global recorders.
 //!
-//! A complete program:
+//! A complete component:
 //!
 //! ```no_run
 //! use std::process::ExitCode;
@@ -52,7 +54,7 @@
 //!     }
 //! }
 //!
-//! /// Connects, spawns the loops and returns; the process goes on until a signal or a failure.
+//! /// Connects, spawns the loops and returns; the process runs until a signal or a failure.
 //! async fn start(context: Context<FencerConfig>) -> Result<(), BoxError> {
 //!     let bus_ready = context.health.check("bus");
 //!     // … connect to context.config.common.bus.urls …

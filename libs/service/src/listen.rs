@@ -1,4 +1,4 @@
-//! Listens for other programs, over IPv6 and IPv4 alike: a cluster's pods may have addresses of either kind.
+//! Dual-stack TCP listeners, because pods may have IPv4 or IPv6 addresses.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -8,39 +8,39 @@ use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::Ipv6V6Only;
 use tokio::net::{TcpListener, TcpSocket};
 
-/// How many connections may wait until they are taken.
-const WAITING: u32 = 1024;
+/// The length of the accept queue.
+const ACCEPT_BACKLOG: u32 = 1024;
 
-/// Every address of the machine. A socket for all of IPv6 takes IPv4 too.
+/// The wildcard address. An IPv6 wildcard socket also accepts IPv4.
 pub const fn everywhere(port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), port)
 }
 
-/// Listens on an address. Where the machine has no IPv6, [`everywhere`] is every address of IPv4.
+/// Listens on `address`. On a host without IPv6, [`everywhere`] falls back to the IPv4 wildcard address.
 ///
 /// # Errors
 ///
-/// When the address cannot be bound.
+/// Fails if the address cannot be bound.
 pub async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     if address != everywhere(address.port()) {
         return TcpListener::bind(address).await;
     }
-    match of_both_kinds(address) {
-        Err(error) if is_without_ipv6(&error) => TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await,
+    match bind_dual_stack(address) {
+        Err(error) if is_ipv6_unavailable(&error) => TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await,
         bound => bound,
     }
 }
 
-/// A machine may be set up to keep IPv4 from such sockets (`net.ipv6.bindv6only`).
-fn of_both_kinds(address: SocketAddr) -> io::Result<TcpListener> {
+/// Clears `IPV6_V6ONLY` explicitly, because the host may enable it by default (`net.ipv6.bindv6only`).
+fn bind_dual_stack(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = TcpSocket::new_v6()?;
     setsockopt(&socket, Ipv6V6Only, &false)?;
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
-    socket.listen(WAITING)
+    socket.listen(ACCEPT_BACKLOG)
 }
 
-fn is_without_ipv6(error: &io::Error) -> bool {
+fn is_ipv6_unavailable(error: &io::Error) -> bool {
     let errno = error.raw_os_error().map(Errno::from_raw);
     matches!(errno, Some(Errno::EAFNOSUPPORT | Errno::EADDRNOTAVAIL))
 }
@@ -53,9 +53,9 @@ mod tests {
     use nix::errno::Errno;
     use tokio::net::{TcpListener, TcpStream};
 
-    use super::{everywhere, is_without_ipv6, listen};
+    use super::{everywhere, is_ipv6_unavailable, listen};
 
-    /// A program that listens everywhere is reached by IPv4, and by IPv6 where the machine has it.
+    /// The wildcard listener accepts IPv4, and IPv6 if the host supports it.
     #[tokio::test]
     async fn both_kinds_of_addresses_are_served() {
         let listener = listen(everywhere(0)).await.unwrap();
@@ -66,10 +66,10 @@ mod tests {
         }
     }
 
-    /// Only a machine without IPv6 is a reason for another address, a port that is taken is none.
+    /// Only missing IPv6 support triggers the fallback. A port in use does not.
     #[test]
     fn a_taken_port_is_told() {
-        let is = |errno: Errno| is_without_ipv6(&Error::from_raw_os_error(errno as i32));
+        let is = |errno: Errno| is_ipv6_unavailable(&Error::from_raw_os_error(errno as i32));
         assert!(is(Errno::EAFNOSUPPORT) && is(Errno::EADDRNOTAVAIL));
         assert!(!is(Errno::EADDRINUSE));
     }

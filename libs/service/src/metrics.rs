@@ -1,6 +1,6 @@
-//! Metrics: one recorder for the process, rendered by `/metrics`, and the few metrics that every program has.
+//! The process-wide metrics recorder behind `/metrics`, and the metrics that every component exports.
 //!
-//! Crates use the `metrics` facade with names of their own and describe them once; only this crate knows the exporter.
+//! Other crates define and describe their metrics through the `metrics` facade. Only this crate knows the exporter.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, Promet
 
 use crate::error::BoxError;
 
-/// Always 1; the labels say what runs.
+/// Always 1. The labels identify the binary and its version.
 pub const BUILD_INFO: &str = "bloodraven_build_info";
 /// Messages handled, by name and result.
 pub const MESSAGES_HANDLED: &str = "bloodraven_messages_handled_total";
@@ -20,8 +20,8 @@ pub const SECONDS_BUCKETS: &[f64] = &[
     0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 15.0, 30.0, 60.0, 120.0, 300.0,
 ];
 
-/// How often histograms are folded when Prometheus does not ask for them.
-const UPKEEP: Duration = Duration::from_secs(5);
+/// How often histogram samples are aggregated when Prometheus is not scraping.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Renders what was recorded.
 #[derive(Clone)]
@@ -36,10 +36,10 @@ impl MetricsHandle {
     }
 
     /// Keeps the memory of unscraped histograms bounded, for as long as the runtime lives.
-    pub(crate) fn keep_up(&self) {
+    pub(crate) fn spawn_upkeep(&self) {
         let handle = self.handle.clone();
         tokio::spawn(async move {
-            let mut tick = tokio::time::interval(UPKEEP);
+            let mut tick = tokio::time::interval(UPKEEP_INTERVAL);
             loop {
                 tick.tick().await;
                 handle.run_upkeep();
@@ -57,7 +57,7 @@ impl std::fmt::Debug for MetricsHandle {
 /// Buckets for one histogram, by its full name.
 pub type Buckets = (&'static str, &'static [f64]);
 
-/// Builds the recorder; `buckets` overrule [`SECONDS_BUCKETS`].
+/// Builds the recorder. `buckets` override [`SECONDS_BUCKETS`].
 pub(crate) fn recorder(buckets: &[Buckets]) -> Result<(PrometheusRecorder, MetricsHandle), BuildError> {
     let mut builder =
         PrometheusBuilder::new().set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), SECONDS_BUCKETS)?;
@@ -71,19 +71,19 @@ pub(crate) fn recorder(buckets: &[Buckets]) -> Result<(PrometheusRecorder, Metri
     Ok((recorder, handle))
 }
 
-/// Makes the recorder that of the process.
+/// Installs the global recorder.
 pub(crate) fn install(buckets: &[Buckets]) -> Result<MetricsHandle, BoxError> {
     let (recorder, handle) = recorder(buckets)?;
     metrics::set_global_recorder(recorder).map_err(|error| error.to_string())?;
     Ok(handle)
 }
 
-/// Describes and sets the metrics of every program.
+/// Describes and sets the metrics that every component exports.
 pub(crate) fn announce(binary: &'static str, version: &'static str) {
-    metrics::describe_gauge!(BUILD_INFO, "Which binary and version runs here; the value is always 1.");
+    metrics::describe_gauge!(BUILD_INFO, "The running binary and its version. Always 1.");
     metrics::describe_counter!(
         MESSAGES_HANDLED,
-        "Messages handled by this binary, by the name of the message and the result."
+        "Messages handled by this binary, by message name and result."
     );
     metrics::gauge!(BUILD_INFO, "binary" => binary, "version" => version).set(1.0);
 }
@@ -91,15 +91,15 @@ pub(crate) fn announce(binary: &'static str, version: &'static str) {
 /// The outcome of handling one message, as the label `result`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageResult {
-    /// What it asked for was done.
+    /// The message was handled.
     Handled,
-    /// It had been handled before.
+    /// The message had already been handled.
     Duplicate,
-    /// It was for a run, revision or time that is over, and nothing was done.
+    /// The message was ignored because its run, revision or time had passed.
     Refused,
-    /// It could not be read.
+    /// The message could not be decoded.
     Malformed,
-    /// Handling failed; it comes again.
+    /// Handling failed, and the message will be redelivered.
     Failed,
 }
 
@@ -116,14 +116,14 @@ impl MessageResult {
     }
 }
 
-/// Counts handled messages for one program. Cheap to clone.
+/// Counts handled messages for one component. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct MessageCounter {
     binary: Arc<str>,
 }
 
 impl MessageCounter {
-    /// A counter for the program of this name.
+    /// Creates a counter for the named component.
     pub fn new(binary: &str) -> Self {
         Self { binary: binary.into() }
     }
@@ -140,7 +140,7 @@ impl MessageCounter {
 mod tests {
     use super::*;
 
-    /// The metrics of every program carry their labels, and durations have buckets of their own kind unless overruled.
+    /// The shared metrics carry their labels, and duration histograms use the default buckets unless overridden.
     #[test]
     fn metrics_are_rendered() {
         let (recorder, handle) = recorder(&[("bloodraven_planned_failover_duration_seconds", &[1.0, 300.0])]).unwrap();

@@ -1,4 +1,4 @@
-//! The order in which every program starts and ends.
+//! The startup and shutdown sequence of every component.
 //!
 //! ```text
 //! crypto provider ─► arguments ─► configuration ─► logging ─► metrics ─► build info line ─► signals ─► admin endpoints
@@ -24,19 +24,19 @@ use crate::shutdown::{self, Ending};
 use crate::tasks::{TaskOutput, Tasks};
 use crate::telemetry;
 
-/// Wrong usage, as in sysexits.
+/// Usage error (`EX_USAGE` in sysexits).
 const USAGE: u8 = 64;
-/// Something of the operating system was refused, as in sysexits: an address, a thread, a signal handler.
+/// The operating system refused an address, a thread or a signal handler (`EX_OSERR` in sysexits).
 const OS_ERROR: u8 = 71;
 
-/// What a program's body is given.
+/// The context passed to a component's main function.
 #[derive(Clone, Debug)]
 pub struct Context<C> {
     /// The configuration.
     pub config: Arc<C>,
-    /// The program's name.
+    /// The component's name.
     pub binary: &'static str,
-    /// Cancelled when the process is to stop; every loop ends on it. Cancelling it stops the process.
+    /// Cancelled on shutdown; every loop must exit on it. Cancelling it stops the process.
     pub cancel: CancellationToken,
     /// Spawns supervised tasks.
     pub tasks: Tasks,
@@ -44,14 +44,14 @@ pub struct Context<C> {
     pub health: Health,
     /// Counts handled messages.
     pub messages: MessageCounter,
-    /// The machine's clock.
+    /// The system clock.
     pub clock: SystemClock,
-    /// Fresh ids.
+    /// Generates unique ids.
     pub ids: IdSource,
 }
 
 impl<C> Context<C> {
-    /// The same surroundings with another configuration, such as the part that all programs share.
+    /// Clones the context with a different configuration, such as only the shared sections.
     pub fn with_config<D>(&self, config: Arc<D>) -> Context<D> {
         Context {
             config,
@@ -66,7 +66,7 @@ impl<C> Context<C> {
     }
 }
 
-/// A program to run.
+/// A component to run.
 #[derive(Clone, Debug)]
 pub struct Service {
     name: &'static str,
@@ -77,7 +77,7 @@ pub struct Service {
     args: Option<Vec<OsString>>,
 }
 
-/// Runs a program: [`Service`] without options.
+/// Runs a component as a [`Service`] with default options.
 pub fn run<C, F, Fut>(name: &'static str, version: &'static str, purpose: &'static str, body: F) -> ExitCode
 where
     C: Config,
@@ -89,7 +89,7 @@ where
 }
 
 impl Service {
-    /// `purpose` is the one sentence that `--help` and the first log line say.
+    /// `purpose` is one sentence, shown in `--help` and in the first log line.
     pub fn new(name: &'static str, version: &'static str, purpose: &'static str) -> Self {
         Self {
             name,
@@ -108,14 +108,14 @@ impl Service {
         self
     }
 
-    /// Calls `describe` once the recorder is there; each crate with metrics has such a function.
+    /// Calls `describe` after the metrics recorder is installed. Each crate with metrics has such a function.
     #[must_use]
     pub fn describe(mut self, describe: fn()) -> Self {
         self.describe.push(describe);
         self
     }
 
-    /// Takes the arguments from here and not from the process, for tests.
+    /// Overrides the process arguments, for tests.
     #[must_use]
     pub fn with_args(mut self, args: Vec<OsString>) -> Self {
         self.args = Some(args);
@@ -124,8 +124,8 @@ impl Service {
 
     /// Runs the body until a signal, a failure, or the end of the body and all tasks it has spawned.
     ///
-    /// Exit codes: 0 stopped in order, 1 a task failed or did not stop in time, 64 wrong usage or configuration, 70 a
-    /// panic, 71 the system refused something at the start, 128 + n ended at once by a second signal n.
+    /// Exit codes: 0 clean shutdown, 1 a task failed or did not stop in time, 64 usage or configuration error, 70
+    /// panic, 71 operating system error at startup, 128 + n immediate exit on a second signal n.
     pub fn run<C, F, Fut>(self, body: F) -> ExitCode
     where
         C: Config,
@@ -144,7 +144,7 @@ impl Service {
         Fut: Future + Send + 'static,
         Fut::Output: TaskOutput,
     {
-        // An error means that one was installed before, which is as good.
+        // An error means that a provider is already installed, which is fine.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let loaded = match self.configure::<C>() {
             Ok(loaded) => loaded,
@@ -162,8 +162,8 @@ impl Service {
             Ok(runtime) => runtime,
             Err(error) => return self.cannot_start(&error),
         };
-        let ending = runtime.block_on(self.live(loaded, metrics, body));
-        // Threads that block must not hold the process up: the tasks were waited for before.
+        let ending = runtime.block_on(self.run_until_shutdown(loaded, metrics, body));
+        // Blocked threads must not delay the exit. The tasks have already been awaited.
         runtime.shutdown_background();
         match ending {
             Ok(ending) => {
@@ -174,11 +174,11 @@ impl Service {
         }
     }
 
-    /// Arguments and configuration; the error is the exit code, after everything that there was to say was printed.
+    /// Parses the arguments and loads the configuration. `Err` holds the exit code; any output is already printed.
     fn configure<C: Config>(&mut self) -> Result<Loaded<C>, u8> {
         let args = self.args.take().unwrap_or_else(|| std::env::args_os().collect());
         let args = args::parse(self.name, self.version, self.purpose, args).map_err(|error| {
-            // Nothing is left to do when the terminal is gone.
+            // A failed write to the terminal cannot be reported anywhere.
             let _ = error.print();
             if error.use_stderr() { USAGE } else { 0 }
         })?;
@@ -210,7 +210,7 @@ impl Service {
         if !loaded.ignored_variables.is_empty() {
             tracing::warn!(
                 variables = loaded.ignored_variables.join(", "),
-                "environment variables that set nothing"
+                "ignoring environment variables that match no configuration key"
             );
         }
     }
@@ -225,7 +225,12 @@ impl Service {
         OS_ERROR
     }
 
-    async fn live<C, F, Fut>(&self, loaded: Loaded<C>, metrics: MetricsHandle, body: F) -> Result<Ending, BoxError>
+    async fn run_until_shutdown<C, F, Fut>(
+        &self,
+        loaded: Loaded<C>,
+        metrics: MetricsHandle,
+        body: F,
+    ) -> Result<Ending, BoxError>
     where
         C: Config,
         F: FnOnce(Context<C>) -> Fut + Send + 'static,
@@ -233,7 +238,7 @@ impl Service {
         Fut::Output: TaskOutput,
     {
         let signals = shutdown::signals()?;
-        metrics.keep_up();
+        metrics.spawn_upkeep();
         let grace = loaded.config.common().shutdown_grace;
         let (health, stop_admin, cancel) = (Health::default(), CancellationToken::new(), CancellationToken::new());
         let address = loaded.config.common().admin.address;
@@ -259,7 +264,7 @@ impl Service {
     }
 }
 
-/// Starts the body as the first task, and lets readiness end with the stop.
+/// Spawns the body as the first task, and marks the process not ready when shutdown begins.
 fn spawn_body<C, F, Fut>(context: Context<C>, body: F)
 where
     C: Config,

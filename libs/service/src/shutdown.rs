@@ -1,4 +1,4 @@
-//! From running to ended: waits for a signal, a failure or the end of all work, then drains under the grace period.
+//! Graceful shutdown: waits for a signal, a failure or the end of all work, then drains within the grace period.
 
 use std::fmt;
 use std::time::Duration;
@@ -25,7 +25,7 @@ impl Signal {
         }
     }
 
-    /// The code that a shell shows for a process ended by this signal.
+    /// The exit code that a shell reports for a process killed by this signal.
     const fn code(self) -> u8 {
         match self {
             Self::Interrupt => 128 + 2,
@@ -43,9 +43,9 @@ impl fmt::Display for Signal {
 /// How the process ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// All tasks ended in order.
+    /// All tasks stopped cleanly.
     Clean,
-    /// A task failed; what was left has been drained.
+    /// A task failed, and the remaining tasks were drained.
     Failed,
     /// The grace period ran out; these tasks were still running.
     Stuck(Vec<String>),
@@ -64,11 +64,11 @@ impl Ending {
     }
 }
 
-/// The stop signals of this process, from now on.
+/// Installs the signal handlers and returns the stream of stop signals.
 ///
 /// # Errors
 ///
-/// When the handlers cannot be installed.
+/// Fails if the handlers cannot be installed.
 pub(crate) fn signals() -> std::io::Result<impl Stream<Item = Signal> + Unpin> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -81,7 +81,7 @@ pub(crate) fn signals() -> std::io::Result<impl Stream<Item = Signal> + Unpin> {
     }))
 }
 
-/// Runs until the process has to end, and says how.
+/// Supervises the tasks until the process must exit, and returns the outcome.
 pub(crate) async fn supervise(
     tasks: &Tasks,
     mut failures: mpsc::UnboundedReceiver<Failure>,
@@ -91,7 +91,7 @@ pub(crate) async fn supervise(
 ) -> Ending {
     let mut failed = false;
     tokio::select! {
-        // A failure is looked at before the end of all work that it may have caused.
+        // Check for a failure first, since it may be the reason that all tasks have ended.
         biased;
         Some(failure) = failures.recv() => {
             log_failure(&failure);
@@ -100,7 +100,7 @@ pub(crate) async fn supervise(
         Some(signal) = signals.next() => {
             tracing::info!(%signal, graceSeconds = grace.as_secs_f64(), "stopping");
         }
-        () = cancel.cancelled() => tracing::info!("stopping, a task asked for it"),
+        () = cancel.cancelled() => tracing::info!("stopping at the request of a task"),
         () = tasks.ended() => tracing::info!("all tasks have ended"),
     }
     cancel.cancel();
@@ -115,7 +115,7 @@ pub(crate) async fn supervise(
             }
             () = tasks.ended() => break,
             Some(signal) = signals.next() => {
-                tracing::warn!(%signal, waitingFor = tasks.running().join(", "), "ending at once, asked twice");
+                tracing::warn!(%signal, waitingFor = tasks.running().join(", "), "received a second signal; exiting immediately");
                 return Ending::Forced(signal);
             }
             () = &mut deadline => {
@@ -126,7 +126,7 @@ pub(crate) async fn supervise(
             }
         }
     }
-    // The last task may have failed and ended between two looks.
+    // The last task may have failed and exited between two polls.
     while let Ok(failure) = failures.try_recv() {
         log_failure(&failure);
         failed = true;
@@ -139,7 +139,7 @@ fn log_failure(failure: &Failure) {
     let task = &*failure.task;
     match &failure.kind {
         FailureKind::Error(error) => tracing::error!(task, error = chain(error.as_ref()), "task failed"),
-        FailureKind::EndedEarly => tracing::error!(task, "task ended although it had to run until the stop"),
+        FailureKind::EndedEarly => tracing::error!(task, "task exited unexpectedly before shutdown"),
     }
 }
 
@@ -181,7 +181,7 @@ mod tests {
         }
     }
 
-    /// A signal cancels the tasks, and the end is clean when all of them heed it.
+    /// A signal cancels the tasks, and shutdown is clean if all of them stop.
     #[tokio::test(start_paused = true)]
     async fn a_signal_stops_all_tasks_in_order() {
         let _errors = expect_no_errors();
@@ -193,7 +193,7 @@ mod tests {
         assert_eq!(fixture.end([(1, Signal::Terminate)]).await, Ending::Clean);
     }
 
-    /// A task that ignores the stop is named when the grace period is over, and those that heeded it are not.
+    /// Only tasks that ignore cancellation are named when the grace period expires.
     #[tokio::test(start_paused = true)]
     async fn a_stuck_task_is_named() {
         let errors = expect_no_errors();
@@ -223,7 +223,7 @@ mod tests {
         assert_eq!(before.elapsed(), Duration::from_secs(3));
     }
 
-    /// An error of one task is logged once, with its causes, and stops the others in order.
+    /// A task's error is logged once, with its causes, and stops the other tasks gracefully.
     #[tokio::test(start_paused = true)]
     async fn an_error_stops_the_process() {
         let errors = expect_no_errors();
@@ -244,7 +244,7 @@ mod tests {
         );
     }
 
-    /// A loop that returns although no stop was asked for is a failure; work that ends is not.
+    /// A loop that returns before shutdown is a failure. An ordinary task that returns is not.
     #[tokio::test(start_paused = true)]
     async fn a_loop_must_not_end_early() {
         let errors = expect_no_errors();

@@ -1,5 +1,5 @@
-//! Supervised tasks. Nothing runs unnamed, nothing fails unseen: an error stops the process in order, and a task that keeps a stop
-//! waiting is known by name. A panic never gets here: the panic hook ends the process.
+//! Supervised tasks. Every task has a name, an error in any task shuts the process down gracefully, and tasks that
+//! delay shutdown are logged by name. Panics never reach this module, because the panic hook exits the process.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,7 +13,7 @@ use tracing::Instrument;
 
 use crate::error::BoxError;
 
-/// Spawns the tasks of a program. Cheap to clone.
+/// Spawns a component's tasks. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Tasks {
     shared: Arc<Shared>,
@@ -23,10 +23,10 @@ pub struct Tasks {
 struct Shared {
     tracker: TaskTracker,
     cancel: CancellationToken,
-    /// Cancelled when the tasks are to be dropped wherever they are.
+    /// Cancelled to drop the tasks at their current await point.
     abandon: CancellationToken,
     failures: mpsc::UnboundedSender<Failure>,
-    /// Of the whole process, so that a task that keeps a stop waiting is known by name wherever it runs.
+    /// Shared by all scopes, so that any task that delays shutdown can be named.
     running: Arc<Mutex<Running>>,
 }
 
@@ -36,7 +36,7 @@ struct Running {
     names: BTreeMap<u64, Arc<str>>,
 }
 
-/// How a task brought the process down.
+/// A task failure that stops the process.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) task: Arc<str>,
@@ -45,9 +45,9 @@ pub(crate) struct Failure {
 
 #[derive(Debug)]
 pub(crate) enum FailureKind {
-    /// It returned an error.
+    /// The task returned an error.
     Error(BoxError),
-    /// It was to run until the stop and returned before.
+    /// The task had to run until shutdown but returned early.
     EndedEarly,
 }
 
@@ -91,8 +91,8 @@ impl Tasks {
         )
     }
 
-    /// Tasks that can end before the process does: with `cancel`, which has to be cancelled by the process's stop too. What goes
-    /// wrong in one of them still stops the process.
+    /// Creates a scope for tasks that can stop before the process does. They stop on `cancel`, which must also be
+    /// cancelled on process shutdown. A failure in the scope still stops the process.
     pub(crate) fn scope(&self, cancel: CancellationToken) -> Self {
         let shared = Shared {
             tracker: TaskTracker::new(),
@@ -106,7 +106,7 @@ impl Tasks {
         }
     }
 
-    /// Drops every task at the await where it is.
+    /// Drops every task at its current await point.
     pub(crate) fn abandon(&self) {
         self.shared.abandon.cancel();
     }
@@ -120,8 +120,8 @@ impl Tasks {
         self.start(name.into(), future.map(TaskOutput::into_result).boxed(), false);
     }
 
-    /// Runs a loop that must go on until the stop: ending before it, even well, stops the process, because one that has
-    /// silently lost a loop is worse than one that is restarted.
+    /// Runs a loop that must last until shutdown. Returning earlier, even successfully, stops the process: a restart is
+    /// better than silently running without the loop.
     pub fn spawn_loop<F>(&self, name: impl Into<Arc<str>>, future: F)
     where
         F: Future + Send + 'static,
@@ -153,7 +153,7 @@ impl Tasks {
                 Some(Err(error)) => Some(FailureKind::Error(error)),
             };
             if let Some(kind) = kind {
-                // The supervisor does not listen once the process is past its drain, and then it is ending anyway.
+                // The supervisor stops receiving after the drain, when the process is exiting anyway.
                 let _ = shared.failures.send(Failure { task: name, kind });
             }
             drop(entry);
@@ -166,7 +166,7 @@ impl Tasks {
     }
 }
 
-/// A task's line in the list of the running ones, for as long as it lives.
+/// Keeps a task in the list of running tasks until dropped.
 struct Entry {
     shared: Arc<Shared>,
     id: u64,

@@ -1,8 +1,8 @@
-//! Work that can end before the process does, and begin anew: what a replica does while it leads.
+//! A leadership term: work that can stop and start again while the process keeps running.
 //!
 //! ```text
 //! Context::term ─► Context of the work ─► its tasks, checks and heartbeats
-//!              └─► Term ─► abandon: at the next await;  ended: nothing of it is left
+//!              └─► Term ─► abandon: at the next await;  ended: no task is left
 //! ```
 
 use tokio_util::sync::CancellationToken;
@@ -11,7 +11,7 @@ use crate::health::Health;
 use crate::run::Context;
 use crate::tasks::Tasks;
 
-/// How the work of one term is ended. Dropping it ends nothing.
+/// A handle for ending a term's work. Dropping it does not end the term.
 #[derive(Debug)]
 pub struct Term {
     cancel: CancellationToken,
@@ -20,8 +20,8 @@ pub struct Term {
 }
 
 impl<C> Context<C> {
-    /// The same surroundings for work that ends with the returned [`Term`], or with the process. What fails in it stops the
-    /// process, as everywhere.
+    /// Creates a context for work that stops with the returned [`Term`] or with the process. A failure in that work
+    /// still stops the process.
     pub fn term(&self) -> (Self, Term) {
         let cancel = self.cancel.child_token();
         let tasks = self.tasks.scope(cancel.clone());
@@ -42,13 +42,13 @@ impl<C> Context<C> {
 }
 
 impl Term {
-    /// Drops all of its tasks at the awaits where they are, as the end of a process does.
+    /// Drops all of the term's tasks at their current await points, as a process exit would.
     pub fn abandon(&self) {
         self.cancel.cancel();
         self.tasks.abandon();
     }
 
-    /// Waits until no task of it is left. Cancel safe.
+    /// Waits until all of the term's tasks have exited. Cancel safe.
     pub async fn ended(&self) {
         self.tasks.ended().await;
         self.health.forget();
@@ -71,8 +71,8 @@ mod tests {
         (process, Term { cancel, tasks, health }, failures)
     }
 
-    /// A term that stops with the process lets its tasks finish; one that is abandoned drops them where they are. Neither is a
-    /// failure of the process, and a task that keeps it waiting is known by name.
+    /// A cancelled term lets its tasks finish, and an abandoned term drops them. Neither is a process failure, and the
+    /// process can name the term's running tasks.
     #[tokio::test(start_paused = true)]
     async fn a_term_ends_without_the_process() {
         let _errors = expect_no_errors();
@@ -96,7 +96,7 @@ mod tests {
         assert!(failures.try_recv().is_err());
     }
 
-    /// What made the term ready is no condition of the process's readiness any more once the term is over.
+    /// A term's checks no longer affect readiness after the term has ended.
     #[tokio::test]
     async fn checks_end_with_their_term() {
         let (_, term, _) = scope();

@@ -33,7 +33,7 @@ pub(crate) fn expect_no_errors() -> NoErrors {
 }
 
 impl NoErrors {
-    /// Lets errors pass that contain `text`.
+    /// Allows errors that contain `text`.
     pub(crate) fn allow(&self, text: impl Into<String>) {
         self.allowed.lock().unwrap().push(text.into());
     }

@@ -1,4 +1,4 @@
-//! The configuration pipeline as a binary sees it: precedence, and everything that can be wrong with it.
+//! The configuration pipeline as a binary sees it: precedence and validation errors.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
@@ -106,8 +106,8 @@ fn later_sources_win() {
     assert!(!origins.contains_key("retries"));
 }
 
-/// A text is read as what the field is: digits stay text in a password and become a number in a count, commas make a list
-/// only of a list.
+/// Text is parsed by the field's type: digits stay a string in a password but become a number in a count, and commas
+/// only split list fields.
 #[test]
 fn text_is_read_by_the_type_of_the_field() {
     let variables = [
@@ -132,7 +132,7 @@ fn text_is_read_by_the_type_of_the_field() {
     assert_eq!(config.fence_timeout, Duration::from_secs(90));
 }
 
-/// A namespace that cannot exist is refused in the words of the kubectl plugin, for the groups and for the Lease.
+/// An invalid namespace for the groups or the Lease is rejected with the same message as in the kubectl plugin.
 #[test]
 fn a_namespace_that_cannot_exist_is_refused() {
     for key in ["kubernetes.namespace", "leader.namespace"] {
@@ -148,7 +148,7 @@ fn a_namespace_that_cannot_exist_is_refused() {
     }
 }
 
-/// Everything that is wrong is listed at once, with key, value, origin and fix, and no secret shows.
+/// All problems are listed together, with key, value, origin and fix, and without secrets.
 #[test]
 fn every_problem_is_listed_at_once() {
     let variables = [
@@ -171,7 +171,7 @@ fn every_problem_is_listed_at_once() {
     }
 }
 
-/// The binary's own checks and the shared ones are reported together, with the variable to set for what is missing.
+/// The binary's own and the shared checks are reported together, with the variable to set for each missing key.
 #[test]
 fn missing_keys_say_how_to_set_them() {
     let errors = loaded(&["--set", "retries=0"], &[]).unwrap_err();
@@ -188,7 +188,7 @@ fn an_unreadable_file_is_named() {
         .unwrap_err()
         .to_string();
     assert!(
-        missing.contains("file /nonexistent/fencer.toml") && missing.contains("cannot read it"),
+        missing.contains("file /nonexistent/fencer.toml") && missing.contains("cannot read the file"),
         "{missing}"
     );
     let directory = tempfile::tempdir().unwrap();
@@ -200,10 +200,10 @@ fn an_unreadable_file_is_named() {
     assert!(broken.contains("TOML parse error at line 1"), "{broken}");
     for encoded in [&b"instance = \"B\xf6rse\""[..], b"\xff\xfea\0=\0x\0", b"a\0=\0x\0"] {
         std::fs::write(&path, encoded).unwrap();
-        let told = loaded(&["--config", path.to_str().unwrap()], &[])
+        let message = loaded(&["--config", path.to_str().unwrap()], &[])
             .unwrap_err()
             .to_string();
-        assert!(told.contains("fix: save it as UTF-8"), "{told}");
+        assert!(message.contains("fix: save it as UTF-8"), "{message}");
     }
 }
 
@@ -220,7 +220,7 @@ fn the_effective_configuration_is_printed() {
     assert!(!text.contains("swordfish") && !text.contains("1234"), "{text}");
     assert!(!format!("{:?}", loaded.config).contains("swordfish"));
 
-    // It can serve as a file once the redacted lines are put right, and says so when they are not.
+    // The output is a valid configuration file except for the redacted values, which are reported.
     let directory = tempfile::tempdir().unwrap();
     let copy = directory.path().join("copy.toml");
     std::fs::write(&copy, &text).unwrap();
@@ -229,7 +229,7 @@ fn the_effective_configuration_is_printed() {
     assert_eq!(keys, ["mysql.password", "mysql.replication-password"]);
 }
 
-/// Verification that could verify nothing is refused at the start with the key to set, and so are hosts that could be read in two ways.
+/// A verifying TLS mode without a CA is rejected at startup with the key to set. So are ambiguous host patterns.
 #[test]
 fn what_protects_nothing_is_refused() {
     for mode in ["verify-ca", "verify-identity"] {
@@ -238,7 +238,7 @@ fn what_protects_nothing_is_refused() {
             panic!("{errors}")
         };
         assert_eq!(problem.key, "mysql.tls.ca-file");
-        assert!(problem.message.contains("checks certificates by it"), "{errors}");
+        assert!(problem.message.contains("needs it to verify certificates"), "{errors}");
     }
     let hosts = |list: &str| loaded(&["--set", &format!("mysql.allowed-hosts={list}")], &[PASSWORD]);
     let allowed = hosts("*.db.example.com, 10.1.0.0/16").unwrap().config.common.mysql;
@@ -260,12 +260,12 @@ fn a_secret_has_one_source() {
     };
     assert_eq!(
         (problem.key.as_str(), problem.message.as_str()),
-        ("mysql.password-file", "mysql.password is set as well")
+        ("mysql.password-file", "mysql.password is also set")
     );
     assert!(!errors.to_string().contains(PASSWORD.1), "{errors}");
 }
 
-/// What Kubernetes adds to the environment for a Service named `bloodraven` does not stop anything.
+/// Variables that Kubernetes injects for a Service named `bloodraven` do not prevent startup.
 #[test]
 fn variables_of_a_service_are_ignored() {
     let variables = [
@@ -280,7 +280,7 @@ fn variables_of_a_service_are_ignored() {
     );
 }
 
-/// One underscore too few is no silent default.
+/// A variable with `_` instead of `__` is an error, not a silent fallback to the default.
 #[test]
 fn a_misjoined_variable_is_a_problem() {
     let errors = loaded(&[], &[("BLOODRAVEN_MYSQL_PASSWORD", "swordfish")]).unwrap_err();
@@ -298,8 +298,8 @@ fn secrets_are_redacted_in_every_form() {
     assert_eq!(json["mysql"]["replication-password"], "");
 }
 
-/// Modes that verify need an authority, certificate and key go together, and replicas have paths of their own; what is not said of them
-/// follows from `mysql.tls`. spec: X-TLS-01
+/// Verifying modes need a CA, certificate and key must be set together, and replicas have their own paths, which
+/// default to those of `mysql.tls`. spec: X-TLS-01
 #[test]
 fn encryption_is_checked_at_the_start() {
     let directory = tempfile::tempdir().unwrap();
@@ -318,11 +318,11 @@ fn encryption_is_checked_at_the_start() {
         ),
         (
             &["mysql.replication-tls.ca-file=/ca.pem"],
-            "is given but nothing is verified",
+            "the TLS mode does not verify certificates",
         ),
         (
             &["mysql.tls.mode=verify-ca", "mysql.tls.ca-file=/nonexistent"],
-            "there is no such file",
+            "file not found",
         ),
         (
             &["mysql.replication-tls.cert-file=/c.pem"],
@@ -330,7 +330,7 @@ fn encryption_is_checked_at_the_start() {
         ),
         (
             &["mysql.tls.mode=verify-ca", &own, "mysql.replication-tls.ca-file=ca.pem"],
-            "is no absolute path",
+            "must be an absolute path",
         ),
     ] {
         let errors = with(settings).unwrap_err();

@@ -30,7 +30,7 @@ impl MakeWriter<'_> for Lines {
     }
 }
 
-/// What `body` logs, with a fixed time.
+/// Returns the log output of `body`, with a fixed timestamp.
 fn logged(body: impl FnOnce()) -> String {
     let lines = Lines::default();
     let layer = JsonLayer::new(lines.clone())

@@ -1,4 +1,4 @@
-//! Whole processes: this test binary starts itself again as a small service, and is signalled like one.
+//! Process-level tests. The test binary re-executes itself as a small service and sends it signals.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
@@ -27,7 +27,7 @@ fn child() {
         .chain(args.split_whitespace())
         .map(OsString::from)
         .collect();
-    // The tests read this process's log until it ends. One that would never end lets them fail, not hang.
+    // The tests read this process's log until it exits. This watchdog makes them fail instead of hang.
     std::thread::spawn(|| {
         std::thread::sleep(std::time::Duration::from_secs(30));
         std::process::exit(99);
@@ -104,7 +104,7 @@ impl Running {
     }
 }
 
-/// The body may still be on its way out beside it.
+/// The `main` task may still be exiting and be listed too.
 fn assert_waiting_for_stubborn(line: &Value) {
     let names = line.get("waitingFor").and_then(Value::as_str).unwrap();
     assert!(names.split(", ").any(|name| name == "stubborn"), "{line}");
@@ -112,7 +112,7 @@ fn assert_waiting_for_stubborn(line: &Value) {
 
 const FREE_PORT: &str = "--admin-address 127.0.0.1:0";
 
-/// A service says what it is, stops on SIGTERM and exits with 0.
+/// A service logs its name and version, stops on SIGTERM and exits with 0.
 #[test]
 fn a_signal_ends_a_service_in_order() {
     let mut service = Running::start("polite", FREE_PORT);
@@ -148,12 +148,13 @@ fn a_second_signal_ends_a_service_at_once() {
     service.signal(Signal::SIGINT);
     service.line("stopping");
     service.signal(Signal::SIGTERM);
-    assert_waiting_for_stubborn(&service.line("ending at once, asked twice"));
+    assert_waiting_for_stubborn(&service.line("received a second signal; exiting immediately"));
     let (status, ..) = service.end();
     assert_eq!(status.code(), Some(128 + 15));
 }
 
-/// An error of the body is one ERROR line and exit code 1; a panic is one ERROR line with its place and exit code 70.
+/// An error in the body logs one ERROR line and exits with 1. A panic logs one ERROR line with its location and exits
+/// with 70.
 #[test]
 fn failures_are_logged_once_and_show_in_the_exit_code() {
     for (mode, msg, error, code) in [
@@ -178,7 +179,8 @@ fn a_panic_aside_ends_the_process() {
     assert_eq!(service.end().0.code(), Some(70));
 }
 
-/// Wrong usage and wrong configuration exit with 64 before anything is started; questions are answered on stdout.
+/// Usage and configuration errors exit with 64 before anything starts. `--version` and `--print-config` print to
+/// stdout.
 #[test]
 fn usage_errors_exit_with_64() {
     for (args, expected) in [
@@ -202,7 +204,7 @@ fn usage_errors_exit_with_64() {
     }
 }
 
-/// An address that is taken is a start error with its key.
+/// An address in use is a startup error that names its configuration key.
 #[test]
 fn a_taken_address_is_named() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -217,7 +219,7 @@ fn a_taken_address_is_named() {
     assert_eq!(status.code(), Some(71));
 }
 
-/// The endpoints of a running service tell its version and, once it stops, that it is not ready.
+/// A running service reports its version, and reports not ready once it is stopping.
 #[test]
 fn endpoints_of_a_running_service() {
     let mut service = Running::start("stubborn", &format!("{FREE_PORT} --set shutdown-grace=10m"));

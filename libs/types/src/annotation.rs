@@ -1,4 +1,4 @@
-//! Annotations: their keys, and the one grammar of one-shot actions `<subject>(:<key>=<value>)*` (PF-REQ-02).
+//! Annotation keys, and the grammar shared by all one-shot actions: `<subject>(:<key>=<value>)*` (PF-REQ-02).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,101 +7,111 @@ use crate::bounds::MAX_LAG_WAIT;
 use crate::ids::{RunId, SiteName};
 use crate::time::{ConfigDuration, ParseTimestampError, Timestamp};
 
-/// Asks for a planned failover: `<site>[:maxLagWait=<duration>][:expect=<site>][:endBlockers=true]` (PF-REQ-01).
+/// Requests a planned failover: `<site>[:maxLagWait=<duration>][:expect=<site>][:endBlockers=true]` (PF-REQ-01).
 pub const PLANNED_FAILOVER: &str = "bloodraven.shipstream.io/planned-failover";
-/// Asks for a dry run: a planned-failover request with a name of its own, `<site>:id=<name>` and the overrides of one
-/// (X-DRY-01). It is answered in `status.plannedFailoverDryRun`, and the program that asked removes it.
+/// Requests a dry run: `<site>:id=<name>`, with the same overrides as a planned failover (X-DRY-01). The result appears
+/// in `status.plannedFailoverDryRun`, and the requester removes the annotation.
 pub const DRY_RUN: &str = "bloodraven.shipstream.io/planned-failover-dry-run";
-/// Withdraws a planned failover that waits in admission: `<runID>`. While the request's own annotation still stands, removing that does the same.
-/// It goes with the end of the run.
+/// Cancels a planned failover that is waiting in admission: `<runID>`. Removing the request annotation, while it is
+/// still present, has the same effect. This annotation is removed when the run ends.
 pub const CANCEL: &str = "bloodraven.shipstream.io/cancel-planned-failover";
-/// Written by the status writer when it removes a request that has overwritten that of a waiting run: `<runID>` of the run, which goes on
-/// waiting without its annotation. It goes with the end of the run.
+/// Set by the status writer when it removes a request that overwrote the request of a waiting run. The value is the
+/// `<runID>` of that run, which keeps waiting without its request annotation. This annotation is removed when the run
+/// ends.
 pub const OVERWRITTEN: &str = "bloodraven.shipstream.io/planned-failover-overwritten";
-/// With `true` an emergency replaces the lost primary of a group whose write lease is switched off, though nothing proves that the old one has
-/// stopped: two sites may take writes at once. It is there to show what the lease is for.
+/// If `true`, an emergency failover replaces a lost primary even though the write lease is disabled. Nothing then
+/// proves that the old primary has stopped, so two sites may accept writes at once. Use it only to demonstrate the
+/// purpose of the lease.
 pub const EMERGENCY_WITHOUT_LEASE: &str = "bloodraven.shipstream.io/emergency-without-lease";
 /// Acknowledges an automation hold: `<runID>` (PF-HLD-04).
 pub const ACKNOWLEDGE_HOLD: &str = "bloodraven.shipstream.io/acknowledge-planned-failover-hold";
-/// Since when status writes fail: `<runID>:since=<time>` (PF-DUR-03).
+/// When status writes began to fail: `<runID>:since=<time>` (PF-DUR-03).
 pub const STALL_SINCE: &str = "bloodraven.shipstream.io/planned-failover-stall-since";
-/// Since when no topology manager answers: `<runID>:since=<time>` (PF-DUR-09).
+/// When the topology manager stopped responding: `<runID>:since=<time>` (PF-DUR-09).
 pub const MANAGER_ABSENT_SINCE: &str = "bloodraven.shipstream.io/planned-failover-manager-absent-since";
-/// The claim is released, the promotion confirmed and recorded: `<runID>:since=<time>` (PF-CLM-06).
+/// Records that the promotion is confirmed and the claim is released: `<runID>:since=<time>` (PF-CLM-06).
 pub const CONFIRMED: &str = "bloodraven.shipstream.io/planned-failover-confirmed";
-/// The terminal marker, JSON (PF-DUR-04).
+/// The terminal marker, as JSON. It ends a run whose status cannot be written (PF-DUR-04).
 pub const TERMINAL: &str = "bloodraven.shipstream.io/planned-failover-terminal";
-/// The end that a terminal marker stands for, in full, as JSON: it stays when the marker is removed by hand (PF-DUR-07).
+/// The full result of a run that ended with a terminal marker, as JSON. It remains if the marker is removed manually
+/// (PF-DUR-07).
 pub const ENDED: &str = "bloodraven.shipstream.io/planned-failover-ended";
-/// The token that settles an ambiguous status write (PF-DUR-02).
+/// The token that resolves a status write whose result is unknown (PF-DUR-02).
 pub const STATUS_FENCE: &str = "bloodraven.shipstream.io/planned-failover-status-fence";
-/// The claim of a repair that makes a primary writable again while the status cannot be written: `status.claim` as JSON. Every
-/// program counts it like that one (PF-CLM-01).
+/// The claim of a repair that makes a primary writable again while the status cannot be written, in the JSON format of
+/// `status.claim`. Every controller treats it like `status.claim` (PF-CLM-01).
 pub const RECOVERY_CLAIM: &str = "bloodraven.shipstream.io/recovery-claim";
-/// The out-of-band failover record: RFC 3339 time of the last failover.
+/// The out-of-band failover record: the RFC 3339 time of the last failover.
 pub const LAST_FAILOVER: &str = "bloodraven.shipstream.io/last-failover";
-/// The out-of-band failover record: its target.
+/// The out-of-band failover record: the promoted site.
 pub const LAST_FAILOVER_TARGET: &str = "bloodraven.shipstream.io/last-failover-target";
-/// The out-of-band failover record: the fenced set its target held.
+/// The out-of-band failover record: the GTID set that the promoted site had at its promotion.
 pub const LAST_FAILOVER_WATERMARK: &str = "bloodraven.shipstream.io/last-failover-watermark";
-/// A human's choice among histories that have parted, or of a loss that is known: `<runID>:site=<site>` (report B11).
+/// An administrator's choice of the site to promote when the candidates have diverged or data loss is certain:
+/// `<runID>:site=<site>` (report B11).
 pub const EMERGENCY_CHOICE: &str = "bloodraven.shipstream.io/emergency-choice";
 
-/// Asks for a site's data to be replaced by another site's: `<site>:gtidPrefix=<prefix>` or `<site>:confirm=<group>`.
+/// Requests a reclone, which replaces a site's data with a clone of another site: `<site>:gtidPrefix=<prefix>` or
+/// `<site>:confirm=<group>`.
 pub const RECLONE_SITE: &str = "bloodraven.shipstream.io/reclone-site";
 
-/// The sites that an administrator works on: `<site>[,<site>]`. A paused site is not repaired, promoted, read from or counted as an
-/// acknowledger. It is still fenced if it is writable.
+/// The sites that are paused for maintenance: `<site>[,<site>]`. A paused site is not repaired, promoted, read from or
+/// counted as an acknowledger. It is still fenced if it is writable.
 pub const PAUSED_SITES: &str = "bloodraven.shipstream.io/paused-sites";
-/// Accepts the data of sites that may differ from the primary's: `<site>=<time>[,<site>=<time>]`. Problems that were first seen up to that
-/// RFC 3339 time no longer require a reclone.
+/// Accepts the data of sites that may differ from the primary's: `<site>=<time>[,<site>=<time>]`. Problems that were
+/// first seen up to that RFC 3339 time no longer require a reclone.
 pub const ACCEPTED_DATA: &str = "bloodraven.shipstream.io/accepted-data";
 
-/// The most bytes that the value of a one-shot action has: two of the longest site names and every override fit twice. An annotation may
-/// have 256 KiB, which no Event, log line or message is to carry.
+/// The maximum length of a one-shot action's value, in bytes. This is twice the space needed for two maximum-length
+/// site names and every override. An annotation can be 256 KiB, which is too large for an Event, log line or message.
 pub const LONGEST_VALUE: usize = 512;
 
-/// What is told of an annotation's value. One that is too long is told by its beginning, which is refused for its length as well.
+/// Truncates an annotation value for reporting. A truncated value is still longer than [`LONGEST_VALUE`], so it is
+/// rejected like the original.
 pub fn told(value: &str) -> &str {
     let end = (LONGEST_VALUE + 1..value.len()).find(|end| value.is_char_boundary(*end));
     end.and_then(|end| value.get(..end)).unwrap_or(value)
 }
 
-/// Whether an annotation still has the value of which that was told.
+/// Whether an annotation still has the given value, comparing both as truncated by [`told`].
 pub fn is_told(annotation: Option<&str>, value: &str) -> bool {
     annotation.is_some_and(|annotation| told(annotation) == told(value))
 }
 
-/// One read value of the planned-failover annotation.
+/// A parsed value of the planned-failover annotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlannedFailoverRequest {
     /// The site to promote.
     pub target: SiteName,
     /// Overrides `spec.plannedFailover.maxLagWait`.
     pub max_lag_wait: Option<ConfigDuration>,
-    /// Refuse unless this site is active (X-CAS-01).
+    /// Reject the request unless this site is the active site (X-CAS-01).
     pub expect: Option<SiteName>,
-    /// Do not wait for what would hold the fence up on the source: the fence ends it after its grace (X-BUSY-01).
+    /// Do not wait for sessions on the source that would block the fence. The fence kills them after its grace period
+    /// (X-BUSY-01).
     pub end_blockers: bool,
 }
 
-/// Why a value is no request. The text is for the Event, so it names what to write instead.
+/// An invalid request. The message appears in an Event, so it includes the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// More than [`LONGEST_VALUE`].
+    /// The value is longer than [`LONGEST_VALUE`].
     #[error(
-        "the value has more than {} bytes; write <site> or <site>:maxLagWait=30s",
+        "the value is longer than {} bytes; use <site> or <site>:maxLagWait=30s",
         LONGEST_VALUE
     )]
     TooLong,
     /// Nothing before the first colon.
-    #[error("{value:?} names no site; write <site> or <site>:maxLagWait=30s")]
+    #[error("{value:?} does not name a site; use <site> or <site>:maxLagWait=30s")]
     NoSite {
         /// The whole value.
         value: String,
     },
     /// White space or another character outside the grammar.
-    #[error("{value:?} has {character:?}, which is outside A-Za-z0-9._/+-{}", spelled(value))]
+    #[error(
+        "{value:?} contains {character:?}, which is not one of A-Za-z0-9._/+-{}",
+        spelling_hint(value)
+    )]
     Character {
         /// The whole value.
         value: String,
@@ -116,7 +126,7 @@ pub enum RequestError {
         /// The pair.
         pair: String,
     },
-    /// A key twice.
+    /// A key appears twice.
     #[error("{value:?} has the key {key:?} twice")]
     RepeatedKey {
         /// The whole value.
@@ -124,42 +134,42 @@ pub enum RequestError {
         /// The key.
         key: String,
     },
-    /// A key that is not known.
-    #[error("{value:?} has the unknown key {key:?}; known are maxLagWait, expect and endBlockers")]
+    /// An unknown key.
+    #[error("{value:?} has the unknown key {key:?}; valid keys are maxLagWait, expect and endBlockers")]
     UnknownKey {
         /// The whole value.
         value: String,
         /// The key.
         key: String,
     },
-    /// Neither true nor false.
+    /// `endBlockers` is neither `true` nor `false`.
     #[error("{value:?} has endBlockers={given}, which is neither true nor false")]
     EndBlockers {
         /// The whole value.
         value: String,
-        /// What was given.
+        /// The invalid argument.
         given: String,
     },
-    /// A duration that cannot be read or is out of bounds.
-    #[error("{value:?} has maxLagWait={given}, which is no duration from 1s to 1h, like 30s or 5m")]
+    /// `maxLagWait` cannot be parsed or is out of bounds.
+    #[error("{value:?} has maxLagWait={given}, which is not a duration from 1s to 1h, like 30s or 5m")]
     MaxLagWait {
         /// The whole value.
         value: String,
-        /// What was given.
+        /// The invalid argument.
         given: String,
     },
 }
 
-/// The keys of a one-shot action and their values, as they are written.
+/// The unparsed key-value pairs of a one-shot action.
 type Pairs<'a> = Vec<(&'a str, &'a str)>;
 
-/// Reads the value of a one-shot action, `<subject>(:<key>=<value>)*`, whatever its keys mean (PF-REQ-02).
+/// Splits the value of a one-shot action, `<subject>(:<key>=<value>)*`, without interpreting its keys (PF-REQ-02).
 pub(crate) fn one_shot(value: &str) -> Result<(SiteName, Pairs<'_>), RequestError> {
     if value.len() > LONGEST_VALUE {
         return Err(RequestError::TooLong);
     }
     let whole = || value.to_owned();
-    let outside = |c: &char| !allowed(*c) && *c != ':' && *c != '=';
+    let outside = |c: &char| !is_value_char(*c) && *c != ':' && *c != '=';
     if let Some(character) = value.chars().find(outside) {
         return Err(RequestError::Character {
             value: whole(),
@@ -191,31 +201,32 @@ pub(crate) fn one_shot(value: &str) -> Result<(SiteName, Pairs<'_>), RequestErro
     Ok((SiteName::new(subject), pairs.collect::<Result<_, _>>()?))
 }
 
-/// The value without what slips in when it is copied, if that makes a request of it.
-fn spelled(value: &str) -> String {
-    let slips = |character: char| character.is_whitespace() || matches!(character, '"' | '\'' | '`');
-    let bare = value.trim_matches(slips);
+/// Suggests the value without surrounding white space and quotes (common copy-and-paste errors), if that makes it
+/// valid.
+fn spelling_hint(value: &str) -> String {
+    let is_stray = |character: char| character.is_whitespace() || matches!(character, '"' | '\'' | '`');
+    let bare = value.trim_matches(is_stray);
     if bare != value && PlannedFailoverRequest::parse(bare).is_ok() {
-        format!("; write {bare}")
+        format!("; use {bare}")
     } else {
         String::new()
     }
 }
 
 impl RequestError {
-    /// The site that the value asks for as far as it can be told, for the metric's label (PF-REQ-03).
+    /// The requested site for the metric label, or `invalid` if the value names no valid site (PF-REQ-03).
     pub fn requested_site(value: &str) -> SiteName {
         let subject = value.split(':').next().unwrap_or_default();
-        let valid = !subject.is_empty() && subject.len() <= 63 && subject.chars().all(allowed);
+        let valid = !subject.is_empty() && subject.len() <= 63 && subject.chars().all(is_value_char);
         SiteName::new(if valid { subject } else { "invalid" })
     }
 }
 
 impl PlannedFailoverRequest {
-    /// Reads the annotation's value.
+    /// Parses the annotation's value.
     ///
     /// # Errors
-    /// When it does not follow the grammar, or an override is unknown, repeated or out of bounds (PF-REQ-04).
+    /// When the value does not follow the grammar, or an override is unknown, repeated or out of bounds (PF-REQ-04).
     pub fn parse(value: &str) -> Result<Self, RequestError> {
         let (target, pairs) = one_shot(value)?;
         let mut request = Self {
@@ -270,20 +281,20 @@ impl PlannedFailoverRequest {
     }
 }
 
-/// One read value of the dry-run annotation: the request that would be made. The name only tells one dry run from the next.
+/// A parsed value of the dry-run annotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DryRunRequest {
-    /// The request that would be made.
+    /// The request to evaluate.
     pub request: PlannedFailoverRequest,
-    /// Which dry run it is.
+    /// Distinguishes this dry run from others. It has no other meaning.
     pub id: String,
 }
 
 impl DryRunRequest {
-    /// Reads the annotation's value.
+    /// Parses the annotation's value.
     ///
     /// # Errors
-    /// When it is no request with an `id`.
+    /// When the value is not a valid request with exactly one `id`.
     pub fn parse(value: &str) -> Result<Self, RequestError> {
         if value.len() > LONGEST_VALUE {
             return Err(RequestError::TooLong);
@@ -296,7 +307,7 @@ impl DryRunRequest {
         let [id] = ids.as_slice() else { return Err(missing()) };
         let id = id
             .strip_prefix("id=")
-            .filter(|id| !id.is_empty() && id.chars().all(allowed));
+            .filter(|id| !id.is_empty() && id.chars().all(is_value_char));
         Ok(Self {
             id: id.ok_or_else(missing)?.to_owned(),
             request: PlannedFailoverRequest::parse(&others.join(":"))?,
@@ -331,35 +342,35 @@ impl fmt::Display for PlannedFailoverRequest {
 pub struct RunSince {
     /// The run.
     pub run_id: RunId,
-    /// Since when.
+    /// When the annotated state began.
     pub since: Timestamp,
 }
 
-/// Why a value is no run with a time.
+/// An error parsing a [`RunSince`].
 #[derive(Debug, thiserror::Error)]
 pub enum RunSinceError {
-    /// The parts are not there.
+    /// The value does not have the expected format.
     #[error("{0:?} is not <runID>:since=<YYYYMMDDThhmmssZ>")]
     Form(String),
-    /// The id is none.
-    #[error("{value:?} names no run")]
+    /// The run ID is invalid.
+    #[error("{value:?} does not contain a valid run ID")]
     RunId {
         /// The whole value.
         value: String,
-        /// What the id's parser says.
+        /// The UUID parse error.
         #[source]
         source: uuid::Error,
     },
-    /// The time is none.
+    /// The time is invalid.
     #[error(transparent)]
     Time(#[from] ParseTimestampError),
 }
 
 impl RunSince {
-    /// Reads the value.
+    /// Parses the value.
     ///
     /// # Errors
-    /// When it has another form.
+    /// When the value has a different format.
     pub fn parse(value: &str) -> Result<Self, RunSinceError> {
         let (run_id, since) = value
             .split_once(":since=")
@@ -381,14 +392,15 @@ impl fmt::Display for RunSince {
     }
 }
 
-/// The site that a human has chosen for an emergency; nothing when the value names another run or has another form.
+/// The site that an administrator chose for an emergency failover. `None` if the value names another run or is
+/// malformed.
 pub fn emergency_choice(value: &str, run_id: RunId) -> Option<SiteName> {
     let (run, site) = value.split_once(":site=")?;
-    let is_site = !site.is_empty() && site.chars().all(allowed);
+    let is_site = !site.is_empty() && site.chars().all(is_value_char);
     (is_site && run.parse() == Ok(run_id)).then(|| SiteName::new(site))
 }
 
-const fn allowed(c: char) -> bool {
+const fn is_value_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '/' | '+' | '-')
 }
 
@@ -397,7 +409,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The grammar reads a bare site and its overrides. spec: PF-REQ-01, PF-REQ-02, PF-REQ-03, X-CAS-01
+    /// The parser accepts a bare site and a site with overrides. spec: PF-REQ-01, PF-REQ-02, PF-REQ-03, X-CAS-01
     #[test]
     fn requests_are_read() {
         let bare = PlannedFailoverRequest::parse("pdx").unwrap();
@@ -416,8 +428,8 @@ mod tests {
         assert_eq!(full.expect, Some("iad".into()));
     }
 
-    /// A value as long as an annotation can be is refused in a few words, and so is the beginning that is told of it, which still stands for
-    /// the whole.
+    /// A value of the maximum annotation size is rejected with a short error. So is its truncated form, which still
+    /// matches the original.
     #[test]
     fn a_huge_value_is_refused_in_a_few_words() {
         for filler in ["a", "\u{1}", "é", "pdx:"] {
@@ -435,7 +447,7 @@ mod tests {
         assert_eq!(told("pdx:maxLagWait=30s"), "pdx:maxLagWait=30s");
     }
 
-    /// A dry run is a request with a name; without one, or with two, it is none. spec: X-DRY-01
+    /// A dry run is a request with exactly one `id`. spec: X-DRY-01
     #[test]
     fn dry_runs_are_read() {
         let value = "pdx:expect=iad:id=a1";
@@ -454,7 +466,7 @@ mod tests {
         }
     }
 
-    /// Each malformed value is refused, and the refusal quotes it. spec: PF-REQ-02, PF-REQ-03, PF-REQ-04
+    /// Each malformed value is rejected with an error that quotes it. spec: PF-REQ-02, PF-REQ-03, PF-REQ-04
     #[test]
     fn malformed_requests_are_refused() {
         let cases = [
@@ -486,12 +498,13 @@ mod tests {
         }
     }
 
-    /// What was copied with a blank or in quotation marks is told as it is to be written, and a duration has an example. spec: PF-REQ-03
+    /// The error for stray white space or quotes shows the corrected value, and the error for a duration gives an
+    /// example. spec: PF-REQ-03
     #[test]
     fn the_right_spelling_is_told() {
         for (value, words) in [
-            ("pdx ", "; write pdx"),
-            ("\"pdx\"", "; write pdx"),
+            ("pdx ", "; use pdx"),
+            ("\"pdx\"", "; use pdx"),
             ("pdx:maxLagWait=30", "like 30s or 5m"),
             ("pdx:maxLagWait=5M", "like 30s or 5m"),
         ] {
@@ -500,7 +513,7 @@ mod tests {
         }
         for value in ["p,dx ", "iad pdx"] {
             let error = PlannedFailoverRequest::parse(value).unwrap_err().to_string();
-            assert!(!error.contains("write"), "{error}");
+            assert!(!error.contains("; use"), "{error}");
         }
     }
 
@@ -517,7 +530,7 @@ mod tests {
         }
     }
 
-    /// The per-run annotations read back what was written. spec: PF-CLM-06, PF-DUR-03
+    /// The per-run annotations round-trip. spec: PF-CLM-06, PF-DUR-03
     #[test]
     fn run_since_reads_back() {
         let text = "6f1c2a4e-4b7d-4a1f-9a0e-2d5b8c3f7e10:since=20260420T143209Z";
@@ -527,7 +540,7 @@ mod tests {
     }
 
     proptest! {
-        /// No value makes the parser fail otherwise than by an error, and what it accepts reads back as itself.
+        /// The parser never panics, and every accepted request round-trips.
         #[test]
         fn any_value_is_read_or_refused(value in ".{0,60}") {
             if let Ok(request) = PlannedFailoverRequest::parse(&value) {

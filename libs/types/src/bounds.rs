@@ -1,14 +1,14 @@
-//! The bounds of the timers that bind a planned failover (PF-SET-01).
+//! The bounds of a planned failover's timers (PF-SET-01).
 //!
-//! The API server refuses others by the schema. An object that it stored before it knew them, or with another schema, is refused
-//! at admission: a run with a wait of zero would fence its source for nothing.
+//! The CRD schema rejects values outside these bounds. Admission checks them again for objects that were stored under
+//! another schema, because a run with a zero timeout would fence its source and then fail.
 
 use std::time::Duration;
 
 use crate::record::Settings;
 use crate::time::ConfigDuration;
 
-/// The least and the most.
+/// The minimum and the maximum.
 pub type Bounds = (Duration, Duration);
 
 /// `maxLagWait`, in the spec and in a request.
@@ -26,24 +26,24 @@ const SECOND: Duration = Duration::from_secs(1);
 const TEN_MINUTES: Duration = Duration::from_secs(600);
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// A timer that no run may have.
+/// A timer that is out of bounds.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{field} is {value}, which is out of bounds; write a duration from {least} to {most}")]
+#[error("{field} is {value}, which is out of bounds; use a duration from {least} to {most}")]
 pub struct OutOfBounds {
     /// The field of the spec.
     pub field: &'static str,
-    /// Its value.
+    /// The invalid value.
     pub value: ConfigDuration,
-    /// The least that it may be.
+    /// The minimum.
     pub least: ConfigDuration,
-    /// The most that it may be.
+    /// The maximum.
     pub most: ConfigDuration,
 }
 
-/// Whether a run may have these settings.
+/// Checks that a run's timers are within their bounds.
 ///
 /// # Errors
-/// With the first timer that is out of its bounds.
+/// When a timer is out of bounds. The error names the first one.
 pub fn check(settings: &Settings) -> Result<(), OutOfBounds> {
     let own = [
         ("spec.plannedFailover.maxLagWait", settings.max_lag_wait, MAX_LAG_WAIT),

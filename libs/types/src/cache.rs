@@ -1,4 +1,4 @@
-//! What a cache server says of itself, and what is kept of it in `status.dragonfly`.
+//! The state that a cache server reports, and its summary in `status.dragonfly`.
 
 use std::ops::Deref;
 use std::time::Duration;
@@ -6,43 +6,44 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::enums::StepState;
 use crate::ids::{GroupKey, SiteName};
 use crate::record::TakeoverMethod;
 use crate::time::Timestamp;
-use crate::words::StepState;
 
-/// Which program a cache server is. It is told by the server, never by configuration.
+/// The cache engine. It is detected from the server, never configured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum CacheEngine {
-    /// Dragonfly: the replica takes over, and the old master's process ends.
+    /// Dragonfly: the replica takes over, and the old master exits.
     Dragonfly,
-    /// Valkey: the primary hands over, and stays as a replica.
+    /// Valkey: the master hands over its role and becomes a replica.
     Valkey,
-    /// Redis, which hands over as Valkey does.
+    /// Redis, which fails over like Valkey.
     Redis,
 }
 
-/// One look at a cache server.
+/// The result of probing a cache server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CacheObservation {
-    /// The program.
+    /// The engine.
     pub engine: CacheEngine,
-    /// Its version, for people.
+    /// The engine's version.
     pub version: String,
-    /// What it does.
+    /// The replication role.
     pub role: CacheRole,
-    /// Whose history it holds: a master's own id, or on a replica that of its master.
+    /// A master's own replication ID or, on a replica, its master's.
     pub replication_id: Option<String>,
-    /// How far that history goes; absent until a first synchronisation is done. Comparable under one `replication_id` only.
+    /// The replication offset; absent until the first synchronisation completes. Comparable only under the same
+    /// `replication_id`.
     pub offset: Option<u64>,
-    /// How many keys it holds in all databases; absent when it does not say, which is not the same as none.
+    /// The key count across all databases. Absent means unknown, not zero.
     pub keys: Option<u64>,
     /// Whether the server reports that it keeps its data when its master restarts. No supported engine reports this.
     pub survives_master_restart: bool,
 }
 
-/// An observation, with what else is known about the server.
+/// An observation, with additional information about the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CacheReport {
@@ -52,7 +53,7 @@ pub struct CacheReport {
     pub uptime: Option<Duration>,
     /// When its process started, by the observer's clock.
     pub start_time: Option<Timestamp>,
-    /// Another program that manages its replication, such as Sentinel.
+    /// Another tool that manages the server's replication, such as Sentinel.
     pub manager: Option<String>,
     /// The UID of its pod.
     pub pod_uid: Option<String>,
@@ -131,7 +132,7 @@ pub struct CacheObstacle {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum CacheObstacleKind {
-    /// It is expected to end soon, so the failover waits before the fence.
+    /// The obstacle is expected to clear soon, so the failover waits before fencing.
     Temporary,
     /// Waiting does not help, so `onSyncTimeout` applies.
     Lasting,
@@ -147,46 +148,46 @@ impl CacheObstacle {
     }
 }
 
-/// What a cache server does.
+/// The replication role of a cache server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CacheRole {
-    /// It takes writes.
+    /// The server accepts writes.
     Master {
-        /// The replicas that it knows.
+        /// The connected replicas.
         replicas: Vec<AttachedCache>,
     },
-    /// It follows another server and takes no writes.
+    /// The server replicates from another server and rejects writes.
     Replica(CacheLink),
 }
 
 /// A replica as its master sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttachedCache {
-    /// The address as the master has it.
+    /// The replica's address as the master lists it.
     pub host: String,
     /// The port that the replica listens on.
     pub port: u16,
-    /// Whether it has all data and receives what is new.
+    /// Whether the replica is fully synchronised and is receiving changes.
     pub online: bool,
 }
 
 /// A replica's link to its master.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CacheLink {
-    /// The master's host as the replica was told it.
+    /// The master's host as configured on the replica.
     pub host: String,
     /// The master's port.
     pub port: u16,
-    /// Whether the link stands. It is no proof of a live master: a frozen one is not noticed.
+    /// Whether the link is up. This does not prove that the master is alive: a frozen master goes unnoticed.
     pub up: bool,
-    /// Whether a full synchronisation is under way, in which the data is incomplete.
+    /// Whether a full synchronisation is in progress. The data is incomplete until it finishes.
     pub syncing: bool,
-    /// Seconds since something came from the master.
+    /// Seconds since the replica last received data from the master.
     pub last_io_seconds: Option<u64>,
 }
 
 impl CacheEngine {
-    /// The spelling on the interface.
+    /// The name used in the status and in messages.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Dragonfly => "dragonfly",
@@ -195,7 +196,7 @@ impl CacheEngine {
         }
     }
 
-    /// How a server of this kind is made the master while its master lives.
+    /// The command that promotes a replica of this engine while its master is running.
     pub const fn takeover_method(self) -> TakeoverMethod {
         match self {
             Self::Dragonfly => TakeoverMethod::ReplTakeover,
@@ -205,12 +206,12 @@ impl CacheEngine {
 }
 
 impl CacheObservation {
-    /// Whether it takes writes.
+    /// Whether the server accepts writes.
     pub const fn is_master(&self) -> bool {
         matches!(self.role, CacheRole::Master { .. })
     }
 
-    /// Its link, when it is a replica.
+    /// The replication link, if the server is a replica.
     pub const fn link(&self) -> Option<&CacheLink> {
         match &self.role {
             CacheRole::Replica(link) => Some(link),
@@ -218,27 +219,27 @@ impl CacheObservation {
         }
     }
 
-    /// Whether it is a replica with complete data.
+    /// Whether the server is a replica with complete data.
     pub fn is_complete_replica(&self) -> bool {
         self.offset.is_some() && self.link().is_some_and(|link| !link.syncing)
     }
 }
 
-/// How a promotion of a cache ended: the metric's label (PF-DFY-10).
+/// The result of a cache promotion, used as a metric label (PF-DFY-10).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CachePromotionResult {
     /// The target took over.
     Success,
-    /// A takeover was announced and is not confirmed.
+    /// A takeover was started but not confirmed.
     Failed,
-    /// None was tried.
+    /// No takeover was attempted.
     Skipped,
-    /// The target leads with what it had when its master was lost.
+    /// The target was promoted with the data that it had when its master was lost.
     SessionsLost,
 }
 
 impl CachePromotionResult {
-    /// The spelling on the interface.
+    /// The value of the metric's `result` label.
     pub const fn label(self) -> &'static str {
         match self {
             Self::Success => "success",
@@ -255,28 +256,29 @@ impl CachePromotionResult {
 pub struct DragonflyStatus {
     /// Whether the group has a cache.
     pub enabled: bool,
-    /// The site whose cache leads.
+    /// The site of the cache master.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub active_site: Option<SiteName>,
-    /// The history of the leading cache: one at the same address with another is not the same server (report B66).
+    /// The master's replication ID. A server at the same address with a different ID is a different server
+    /// (report B66).
     #[serde(default, rename = "masterReplicationID", skip_serializing_if = "Option::is_none")]
     pub master_replication_id: Option<String>,
-    /// The history that the leading cache had before it took the role over: what others hold of it, it holds too.
+    /// The master's replication ID before its promotion. The master has all data that other caches hold under this ID.
     #[serde(default, rename = "formerReplicationID", skip_serializing_if = "Option::is_none")]
     pub former_replication_id: Option<String>,
-    /// How the caches are as a whole.
+    /// The overall state of the caches.
     #[serde(default)]
     pub phase: CachePhase,
-    /// What exactly.
+    /// Details about the phase.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
     /// When a cache was last promoted outside a planned failover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_promotion_time: Option<Timestamp>,
-    /// Which.
+    /// The target site of that promotion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_promotion_target: Option<SiteName>,
-    /// A promotion outside a planned failover: its intent is kept before anything is sent.
+    /// The latest promotion outside a planned failover. Its intent is recorded before any command is sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promotion: Option<CachePromotion>,
     /// The caches by site.
@@ -284,19 +286,19 @@ pub struct DragonflyStatus {
     pub sites: Vec<CacheSiteStatus>,
 }
 
-/// How the caches of a group are as a whole (`status.dragonfly.phase`).
+/// The overall state of a group's caches (`status.dragonfly.phase`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum CachePhase {
     /// The group has no cache.
     #[default]
     Disabled,
-    /// Not all is known yet.
+    /// The state is not yet fully known.
     Reconciling,
     /// Replicas are being attached.
     ConfiguringReplication,
-    /// One leads and the others follow.
+    /// One cache is the master, and all others replicate from it.
     Ready,
-    /// Something is wrong.
+    /// A cache needs attention; see `message`.
     Degraded,
     /// A cache is being promoted.
     Promoting,
@@ -306,39 +308,40 @@ pub enum CachePhase {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CachePromotion {
-    /// Where the role comes from; absent when no cache had it.
+    /// The site of the old master; absent if there was none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<SiteName>,
-    /// Where it goes.
+    /// The site being promoted.
     pub target: SiteName,
-    /// By a takeover, which loses nothing; absent when the old master is gone and the replica is simply made a master.
+    /// The takeover command, which loses no data. Absent if the old master is gone and the replica is promoted
+    /// directly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub method: Option<TakeoverMethod>,
-    /// `Intended` before anything is sent, then `Succeeded` or `Failed`.
+    /// `Intended` before any command is sent, then `Succeeded` or `Failed`.
     pub state: StepState,
-    /// When the intent was made.
+    /// When the intent was recorded.
     pub intent_time: Timestamp,
-    /// Why, for people.
+    /// A human-readable reason or result.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub detail: String,
 }
 
-/// What a site's cache is (`status.dragonfly.sites[].role`).
+/// The role of a site's cache (`status.dragonfly.sites[].role`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum CacheSiteRole {
-    /// Not looked at yet.
+    /// The cache has not been probed yet.
     #[default]
     Unknown,
-    /// It leads.
+    /// The cache is the master.
     Master,
-    /// It follows the leading one.
+    /// The cache replicates from the master.
     Replica,
-    /// It is a second master and has data. `staleReason` says whether it is attached automatically.
+    /// The cache is a second master and has data. `staleReason` determines whether it is made a replica automatically.
     StaleMaster,
-    /// It follows no cache and is empty, or follows another one.
+    /// The cache is an empty second master, or replicates from a server other than the master.
     Unconfigured,
-    /// It does not answer.
+    /// The cache does not respond.
     Unreachable,
 }
 
@@ -348,55 +351,56 @@ pub enum CacheSiteRole {
 pub struct CacheSiteStatus {
     /// The site.
     pub name: String,
-    /// What its cache is.
+    /// The role of the site's cache.
     pub role: CacheSiteRole,
-    /// Whether it answers.
+    /// Whether the cache responds.
     pub reachable: bool,
-    /// The program, as it says.
+    /// The engine that the server reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub engine: Option<CacheEngine>,
-    /// Its version.
+    /// The engine's version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Whom it follows, `host:port`.
+    /// The server that this cache replicates from, as `host:port`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_host: Option<String>,
-    /// `up` or `down`.
+    /// The state of the replication link: `up` or `down`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link_status: Option<String>,
-    /// Whether a full synchronisation is under way.
+    /// Whether a full synchronisation is in progress.
     #[serde(default)]
     pub sync_in_progress: bool,
-    /// Whether it can serve: it leads, or could take over without loss.
+    /// Whether the cache is the master, or could take over without data loss.
     pub ready: bool,
-    /// What is wrong with it.
+    /// The problem with this cache, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// When its process started, to within a few seconds. A later time reveals a restart.
+    /// When the cache process started, to within a few seconds. A later time indicates a restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_time: Option<Timestamp>,
-    /// Why its data is not current. Absent once it replicates from the master.
+    /// Why the cache's data is stale. Absent once it replicates from the master.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stale_reason: Option<StaleReason>,
-    /// The UID of the master's pod. A master that does not answer is replaced once this pod is deleted.
+    /// The UID of the master's pod. An unresponsive master is replaced once this pod is deleted.
     #[serde(default, rename = "podUID", skip_serializing_if = "Option::is_none")]
     pub pod_uid: Option<String>,
 }
 
-/// Why a cache's data is not current (`status.dragonfly.sites[].staleReason`).
+/// Why a cache's data is stale (`status.dragonfly.sites[].staleReason`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub enum StaleReason {
-    /// Another cache has become the master. This one is attached to it, whatever it holds.
+    /// Another cache has become the master. This cache is made its replica, and its data is discarded.
     Superseded,
-    /// It or the master has restarted. It is attached unless it has more than twice the master's keys.
+    /// This cache or the master has restarted. It is made a replica unless it has more than twice as many keys as the
+    /// master.
     Restarted,
-    /// Someone else made it a master. It is left to an administrator.
+    /// The cache was promoted outside Bloodraven. An administrator must reattach it.
     Detached,
 }
 
 impl CacheSiteRole {
-    /// The spelling on the interface.
+    /// The serialised name of the role.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Unknown => "unknown",

@@ -1,4 +1,5 @@
-//! Commands: what the record asks a binary to do. They are derived from the record, never stored beside it.
+//! Commands: the actions that the run record requires of the controllers. They are derived from the record and never
+//! stored.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,20 +9,20 @@ use crate::ids::{ServerUuid, SiteName};
 use crate::record::{fence_grace, is_fence_grace, is_max_lag_at_fence, max_lag_at_fence};
 use crate::time::{ConfigDuration, Timestamp};
 
-/// Everything that a record can ask for.
+/// An action that a run record requires.
 ///
-/// A command is refused when its run is not live, its revision is not the record's, or its deadline has passed;
-/// refused means that not one statement is sent.
+/// A command is rejected if its run is not live, its revision differs from the record's, or its deadline has passed. A
+/// rejected command sends no statement at all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "name", content = "data", rename_all = "kebab-case")]
 pub enum Command {
-    /// Probe every site and say whether the claim can be granted (topology-manager).
+    /// Probe every site and report whether the claim can be granted (topology-manager).
     ProbeGrant(ProbeGrant),
     /// Fence the source (fencer).
     Fence(FenceSource),
-    /// End the source's application sessions (fencer).
+    /// Kill the source's application sessions (fencer).
     Drain(DrainSource),
-    /// Wait until the target holds the fenced set (lag-watcher).
+    /// Wait until the target has applied the fenced set (lag-watcher).
     AwaitCatchUp(AwaitCatchUp),
     /// Read the source cache's offset and wait until the target cache has it (dragonfly-promoter).
     SyncCache(SyncCache),
@@ -29,21 +30,21 @@ pub enum Command {
     TakeOverCache(TakeOverCache),
     /// Promote the target (promoter).
     Promote(PromoteTarget),
-    /// Bring the target back to a running replica after a promotion that was not carried out (promoter).
+    /// Restore the target as a running replica after an aborted promotion (promoter).
     RestoreTarget(RestoreTarget),
     /// Make the source writable again (fencer).
     Unfence(UnfenceSource),
-    /// Publish the authority of the record (publisher).
+    /// Publish the primary that the record names (publisher).
     Publish(PublishAuthority),
-    /// Revoke the old primary's lease and wait until it has provably stopped (topology-manager).
+    /// Revoke the old primary's write lease and wait for proof that it has stopped (topology-manager).
     EndLease(EndLease),
-    /// Look at every site until a choice can be made (topology-manager).
+    /// Probe every site until a target can be chosen (topology-manager).
     SurveyCandidates(SurveyCandidates),
-    /// Apply everything that the target has received (lag-watcher).
+    /// Apply the target's entire relay log (lag-watcher).
     DrainRelay(DrainRelay),
-    /// Promote the target of an emergency (promoter).
+    /// Promote the target of an emergency failover (promoter).
     PromoteCandidate(PromoteCandidate),
-    /// Publish what an emergency has promoted (publisher).
+    /// Publish the primary that an emergency failover promoted (publisher).
     PublishEmergency(PublishAuthority),
 }
 
@@ -53,15 +54,16 @@ pub enum Command {
 pub struct ProbeGrant {
     /// The site to promote.
     pub target: SiteName,
-    /// When the request ends.
+    /// When the request times out.
     pub deadline: Timestamp,
-    /// How far behind the target may be (X-LAG-01).
+    /// The maximum replication lag of the target (X-LAG-01).
     #[serde(default = "max_lag_at_fence", skip_serializing_if = "is_max_lag_at_fence")]
     pub max_lag_at_fence: ConfigDuration,
-    /// Shorter sessions do not make the request wait: the fence waits for them (X-BUSY-01).
+    /// Sessions that have blocked for less than this do not delay the request, because the fence waits for them
+    /// (X-BUSY-01).
     #[serde(default = "fence_grace", skip_serializing_if = "is_fence_grace")]
     pub fence_grace: ConfigDuration,
-    /// Whether the run waits for nothing that the fence ends after that.
+    /// Whether the run starts despite blocking sessions, which the fence kills after the grace period.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub end_blockers: bool,
 }
@@ -72,13 +74,13 @@ pub struct ProbeGrant {
 pub struct FenceSource {
     /// The site to fence.
     pub source: SiteName,
-    /// The only server that may be fenced there.
+    /// The only server that may be fenced at that site.
     pub source_server_uuid: ServerUuid,
     /// The site to promote afterwards.
     pub target: SiteName,
-    /// When the fence must be proven (PF-FEN-03).
+    /// The deadline for verifying the fence (PF-FEN-03).
     pub deadline: Timestamp,
-    /// How long the sessions that hold the fence up are left alone (X-FEN-01).
+    /// How long the fence waits for blocking sessions before it kills them (X-FEN-01).
     #[serde(default = "fence_grace", skip_serializing_if = "is_fence_grace")]
     pub grace: ConfigDuration,
 }
@@ -91,7 +93,7 @@ pub struct DrainSource {
     pub source: SiteName,
     /// The fenced server.
     pub source_server_uuid: ServerUuid,
-    /// When the drain ends whatever is left (PF-DRN-01).
+    /// When the drain ends, even if sessions remain (PF-DRN-01).
     pub deadline: Timestamp,
 }
 
@@ -99,7 +101,7 @@ pub struct DrainSource {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AwaitCatchUp {
-    /// The fenced site, watched meanwhile.
+    /// The fenced site, which is monitored during the wait.
     pub source: SiteName,
     /// The fenced server.
     pub source_server_uuid: ServerUuid,
@@ -115,11 +117,11 @@ pub struct AwaitCatchUp {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SyncCache {
-    /// The site whose cache leads.
+    /// The site of the current cache master.
     pub source: SiteName,
-    /// The site whose cache is to lead.
+    /// The site of the cache to promote.
     pub target: SiteName,
-    /// The captured offset, once it is on the record.
+    /// The captured offset, once it is recorded.
     pub source_offset: Option<u64>,
     /// When the wait ends with `DragonflySyncTimeout`.
     pub deadline: Timestamp,
@@ -129,16 +131,17 @@ pub struct SyncCache {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TakeOverCache {
-    /// The site whose cache leads.
+    /// The site of the current cache master.
     pub source: SiteName,
-    /// The site whose cache is to lead.
+    /// The site of the cache to promote.
     pub target: SiteName,
     /// The takeover's own timeout in whole seconds, rounded up (PF-DFY-03).
     pub timeout_seconds: u64,
-    /// The source's offset on the record: a source that is behind it is not the server that was captured (report B66).
+    /// The recorded source offset. A source with a lower offset is not the server whose offset was captured
+    /// (report B66).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_offset: Option<u64>,
-    /// Past this no takeover is started (PF-DFY-07).
+    /// No takeover is started after this time (PF-DFY-07).
     pub deadline: Timestamp,
 }
 
@@ -152,11 +155,11 @@ pub struct PromoteTarget {
     pub source_server_uuid: ServerUuid,
     /// The site to promote.
     pub target: SiteName,
-    /// The only server that may be promoted there.
+    /// The `server_uuid` of the target. No other server may be promoted at that site.
     pub target_server_uuid: ServerUuid,
-    /// The fenced set: the target must hold exactly this (PF-PRO-02).
+    /// The fenced set. The target's `gtid_executed` must equal it (PF-PRO-02).
     pub gtid_set: String,
-    /// When the promotion ends if statements keep failing (PF-PRO-07).
+    /// When the promotion is abandoned if statements keep failing (PF-PRO-07).
     pub deadline: Timestamp,
 }
 
@@ -174,7 +177,7 @@ pub struct RestoreTarget {
     pub target_server_uuid: ServerUuid,
     /// The fenced set.
     pub gtid_set: String,
-    /// When the rollback ends.
+    /// The rollback's deadline.
     pub deadline: Timestamp,
 }
 
@@ -184,19 +187,21 @@ pub struct RestoreTarget {
 pub struct UnfenceSource {
     /// The fenced site.
     pub source: SiteName,
-    /// The fenced server: only its fence is the run's to clear (PF-RBK-06).
+    /// The fenced server. The run may lift only this server's fence (PF-RBK-06).
     pub source_server_uuid: ServerUuid,
     /// The target.
     pub target: SiteName,
-    /// The server that the promotion intent recorded; absent when no promotion was intended, so that nothing was written there.
+    /// The server that the promotion intent recorded. Absent if there was no intent, in which case nothing was written
+    /// to the target.
     pub target_server_uuid: Option<ServerUuid>,
     /// The fenced set, once there is one.
     pub gtid_set: Option<String>,
-    /// Whether a fence found on that server is the run's to clear: not when authority moved before the run's fence was sent.
+    /// Whether the run may lift a fence found on that server. False if the run lost its authority before it sent its
+    /// own fence.
     pub attributable: bool,
-    /// Whether to try until the deadline; a lost source is looked at once (PF-LOS-01).
+    /// Whether to retry until the deadline. A lost source is probed only once (PF-LOS-01).
     pub retry: bool,
-    /// When the rollback ends.
+    /// The rollback's deadline.
     pub deadline: Timestamp,
 }
 
@@ -206,7 +211,7 @@ pub struct UnfenceSource {
 pub struct PublishAuthority {
     /// The promoted site.
     pub target: SiteName,
-    /// The site that had the role.
+    /// The former primary.
     pub source: SiteName,
 }
 
@@ -232,7 +237,8 @@ impl Command {
         }
     }
 
-    /// Whether carrying it out changes what a server is, so that an interrupted attempt is to be confirmed before anything is sent.
+    /// Whether the command changes a server's role. If so, the effect of an interrupted attempt must be checked before
+    /// any statement is sent.
     pub const fn changes_a_role(&self) -> bool {
         match self {
             Self::Fence(_)
@@ -253,7 +259,8 @@ impl Command {
         }
     }
 
-    /// When the command is no longer to be carried out; absent for those that have no end (publishing).
+    /// The time after which the command must not be executed. `None` for publishing and for emergency failover
+    /// commands.
     pub const fn deadline(&self) -> Option<Timestamp> {
         match self {
             Self::ProbeGrant(command) => Some(command.deadline),
@@ -265,7 +272,7 @@ impl Command {
             Self::Promote(command) => Some(command.deadline),
             Self::RestoreTarget(command) => Some(command.deadline),
             Self::Unfence(command) => Some(command.deadline),
-            // An emergency is level-triggered: it tries until it is through or not needed any more.
+            // An emergency failover is level-triggered: it retries until it succeeds or is no longer needed.
             Self::Publish(_)
             | Self::EndLease(_)
             | Self::SurveyCandidates(_)
@@ -275,7 +282,7 @@ impl Command {
         }
     }
 
-    /// Whether it is derived from the record of an emergency rather than of a planned run.
+    /// Whether the command belongs to an emergency failover rather than a planned one.
     pub const fn is_of_emergency(&self) -> bool {
         match self {
             Self::EndLease(_)

@@ -1,4 +1,4 @@
-//! The record of an emergency failover: `status.emergency`, with a revision and an epoch of its own.
+//! `status.emergency`: the record of an emergency failover, with its own revision and epoch.
 //!
 //! ```text
 //! Detected ─► Revoking ─► WaitingForLease ─► Surveying ─► DrainingRelay ─► Promoting ─► Publishing ─► Ended
@@ -6,7 +6,7 @@
 //!                 └───────── the promoted site was lost before it was confirmed ──────────────────┘
 //! ```
 //!
-//! `Detected` owns nothing. From `Revoking` on the run holds the group's claim.
+//! A run in `Detected` does not hold the group's claim. It takes the claim when it enters `Revoking`.
 
 mod cause;
 mod command;
@@ -16,11 +16,11 @@ mod proof;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason, Unpromotable, Warning};
 use crate::ids::{Epoch, Revision, RunId, ServerUuid, SiteName};
 use crate::lease::{HolderIdentity, LeaseDuration, LeaseEpoch};
 use crate::record::{DnsPublication, Promotion};
 use crate::time::Timestamp;
-use crate::words::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason, Unpromotable, Warning};
 
 pub use command::{DrainRelay, EndLease, PromoteCandidate, SurveyCandidates};
 pub use fact::{
@@ -29,192 +29,197 @@ pub use fact::{
 };
 pub use proof::{IncompleteProof, StopProof};
 
-/// One emergency failover, as it is kept in the status of its group.
+/// An emergency failover, as recorded in the group's status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EmergencyFailover {
-    /// The run's id.
+    /// The run's ID.
     #[serde(rename = "runID")]
     pub run_id: RunId,
-    /// How many durable writes the run has made.
+    /// The number of times that the run has updated this record.
     pub revision: Revision,
-    /// The claim's epoch that the run took; 0 while it owns nothing.
+    /// The epoch of the run's claim. 0 until the run takes the claim.
     pub epoch: Epoch,
-    /// Where the run stands.
+    /// The current phase.
     pub phase: EmergencyPhase,
-    /// Why it began.
+    /// The cause of the emergency failover.
     #[serde(flatten, with = "cause")]
     #[schemars(with = "cause::Recorded")]
     pub cause: EmergencyCause,
-    /// The site that had the role; absent when it is not known.
+    /// The former primary. Absent if it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_site: Option<SiteName>,
-    /// Its server, as it was last seen.
+    /// The last known `server_uuid` of the former primary.
     #[serde(default, rename = "sourceServerUUID", skip_serializing_if = "Option::is_none")]
     pub source_server_uuid: Option<ServerUuid>,
-    /// What that server had committed itself when it was seen last.
+    /// The transactions that originated on the former primary, when it was last seen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_gtid_set: Option<String>,
-    /// Whether the primary responded but its commits hung. `cause` is then that of a group without a writer.
+    /// Whether the primary responded but its commits hung. `cause` is then the same as for a group with no writable
+    /// site.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub commits_blocked: bool,
-    /// When the loss was told.
+    /// When the loss of the primary was reported.
     pub start_time: Timestamp,
     /// When the claim was taken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claim_time: Option<Timestamp>,
-    /// Why the run does not go on at the moment.
+    /// Why the run is waiting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_reason: Option<EmergencyWaitReason>,
-    /// What exactly is waited for.
+    /// Details of the wait reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_detail: Option<String>,
-    /// Since when the reason is this one.
+    /// When the current wait reason began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_time: Option<Timestamp>,
-    /// What became of the old primary's write lease.
+    /// The revocation of the old primary's write lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<EmergencyLease>,
-    /// What the last survey said of each site.
+    /// The result of the latest probe of each site.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub candidates: Vec<CandidateStatus>,
     /// The site to promote.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target_site: Option<SiteName>,
-    /// The only server that may be promoted there.
+    /// The `server_uuid` of the target. No other server may be promoted at that site.
     #[serde(default, rename = "targetServerUUID", skip_serializing_if = "Option::is_none")]
     pub target_server_uuid: Option<ServerUuid>,
-    /// What the target has received or executed when it was chosen: all of this is applied before it is detached.
+    /// The transactions that the target had received or executed when it was chosen. All of them are applied before it
+    /// stops replicating.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gtid_set: Option<String>,
-    /// What other servers that answered have, and the target has not.
+    /// The transactions that other reachable servers have and the target lacks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left_behind: Option<String>,
-    /// The transactions that the former primary or another site is known to have had, and that the promoted site lacks. Omitted when the
-    /// set is very long.
+    /// The transactions that the former primary or another site is known to have had, and that the promoted site lacks.
+    /// Omitted when the set is very long.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_gtid: Option<String>,
-    /// How many transactions that is.
+    /// The number of lost transactions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_transaction_count: Option<u64>,
-    /// Whose sets were known when the target was chosen, where that is enough to know every write that was ever acknowledged.
+    /// The acknowledging replicas whose GTID sets were known when the target was chosen. Set only if they cover every
+    /// acknowledged write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ackers_heard: Option<AckersHeard>,
-    /// The relay log's part.
+    /// The progress of applying the target's relay log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relay: Option<RelayDrain>,
     /// The target's promotion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promotion: Option<Promotion>,
-    /// The publication in DNS.
+    /// The update of the DNS record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns: Option<DnsPublication>,
     /// How the run ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<EmergencyResult>,
-    /// One sentence for people.
+    /// A human-readable message.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
-/// What became of the old primary's write lease.
+/// The revocation of the old primary's write lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EmergencyLease {
-    /// The lease's epoch that the revocation wrote; the holder's next renewal fails against it.
+    /// The lease epoch that the revocation wrote. It makes the holder's next renewal fail.
     pub epoch: LeaseEpoch,
-    /// The duration that was recorded in the lease when it was revoked, in seconds: it binds every program that waits, whatever the spec
-    /// says now.
+    /// The lease duration at the time of the revocation, in seconds. The wait uses this value, even if the spec has
+    /// changed since.
     pub duration: LeaseDuration,
-    /// When the revocation was seen to have committed. The wait itself is measured on a monotonic clock.
+    /// When the revocation was confirmed. The wait itself is measured on a monotonic clock.
     pub revocation_time: Timestamp,
-    /// What proves that the old writer has stopped; absent until something does.
+    /// Proof that the old primary has stopped accepting writes. Absent until there is proof.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<StopProof>,
-    /// Who held the lease when it was revoked.
+    /// The holder of the lease when it was revoked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder: Option<HolderIdentity>,
 }
 
-/// What a survey said of one site.
+/// The probe result for one site.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CandidateStatus {
-    /// The site.
+    /// The site's name.
     pub name: SiteName,
-    /// Its server; absent when it did not answer.
+    /// The site's `server_uuid`. Absent if it did not respond.
     #[serde(default, rename = "serverUUID", skip_serializing_if = "Option::is_none")]
     pub server_uuid: Option<ServerUuid>,
-    /// How many transactions it has received or executed.
+    /// The number of transactions that the site has received or executed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transaction_count: Option<u64>,
-    /// Transactions that it has and no other site that answered: exactly which. Left out when it is very long.
+    /// The transactions that this site has and no other reachable site has. Omitted when the set is very long.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extra_gtid: Option<String>,
-    /// How many those are.
+    /// The number of transactions that only this site has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extra_transaction_count: Option<u64>,
-    /// Why it cannot be promoted; absent when it can.
+    /// Why the site cannot be promoted. Absent if it can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<Unpromotable>,
-    /// What exactly.
+    /// A human-readable explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
-    /// What it had received and not applied at any look of this emergency, as far as it has not been seen to apply it since. A server
-    /// that starts anew loses just this. Absent while its receiver was not seen to have heard of a source.
+    /// The transactions that any probe in this failover found received but not applied, excluding those seen applied
+    /// since. A server restart loses exactly these. Absent until the receiver is seen to have heard from a source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unapplied_gtid: Option<String>,
-    /// Its `SOURCE_DELAY` before this failover, in seconds. If the failover has to suspend the delay, it restores this value.
+    /// The site's `SOURCE_DELAY` before this failover, in seconds. If the failover has to suspend the delay, it
+    /// restores this value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_delay_seconds: Option<u64>,
 }
 
-/// Everything that the old primary had acknowledged is in the sets of these sites (`spec.durability: SemiSync`).
+/// The sites whose GTID sets together contain every write that the old primary acknowledged
+/// (`spec.durability: SemiSync`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AckersHeard {
-    /// The ackers whose sets were known.
+    /// The acknowledging replicas whose GTID sets were known.
     pub heard: Vec<SiteName>,
-    /// How many ackers there were.
+    /// The total number of acknowledging replicas.
     pub ackers: u32,
     /// How many acknowledgements each commit waited for.
     pub wait_count: u32,
 }
 
-/// The application of what the target has received.
+/// The progress of applying the target's relay log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RelayDrain {
-    /// When it began.
+    /// When the target started to apply its relay log.
     pub start_time: Timestamp,
-    /// The site that has more of the lost primary than the target has received: the target gets the rest from there.
+    /// A site that has more of the lost primary's transactions than the target. The target fetches the rest from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from_site: Option<SiteName>,
-    /// When everything was applied.
+    /// When the target had applied all transactions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completion_time: Option<Timestamp>,
 }
 
-/// How an emergency ended.
+/// The result of an emergency failover.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EmergencyResult {
-    /// What the group was left in.
+    /// The state in which the run left the group.
     pub outcome: EmergencyOutcome,
-    /// When.
+    /// When the run ended.
     pub completion_time: Timestamp,
-    /// What qualifies it.
+    /// Warnings attached to the outcome.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
 }
 
 impl EmergencyFailover {
-    /// Whether the run is under way.
+    /// Whether the run is in progress.
     pub const fn is_live(&self) -> bool {
         !self.phase.is_terminal()
     }
 
-    /// The revocation on the record.
+    /// The recorded lease revocation, if any.
     pub fn revoked(&self) -> Option<LeaseRevoked> {
         let lease = self.lease.as_ref()?;
         Some(LeaseRevoked {

@@ -1,4 +1,5 @@
-//! Facts: what a binary has seen or done, told to the status writer. A fact is a hint until it is on the record.
+//! Facts: the observations and results that controllers report to the status writer. A fact is only a hint until it is
+//! recorded in the status.
 
 use std::fmt;
 
@@ -9,118 +10,120 @@ use crate::emergency::{
     CandidateNotPromoted, CandidatePromoted, EmergencyWaiting, LeaseRevoked, PrimaryBack, PrimaryLost, RelayDrained,
     RelayNotDrained, Surveyed, WriterStopped,
 };
+use crate::enums::{Reason, StepState, WaitReason, Warning};
 use crate::ids::{ServerUuid, SiteName};
 use crate::record::TakeoverMethod;
 use crate::time::Timestamp;
-use crate::words::{Reason, StepState, WaitReason, Warning};
 
-/// Everything that can be told about a run.
+/// A report about a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "name", content = "data", rename_all = "kebab-case")]
 pub enum Fact {
-    /// An annotation asks for a run.
+    /// An annotation requests a run.
     Requested(Requested),
-    /// The annotation of a deferred request is gone.
+    /// The annotation of a deferred request was removed.
     Cancelled(Cancelled),
-    /// The claim's probes all passed.
+    /// All probes for the claim passed.
     Granted(Granted),
     /// The claim cannot be granted yet.
     Waiting(Waiting),
-    /// Waiting cannot cure it.
+    /// The request is rejected for a reason that waiting cannot fix.
     Refused(Refused),
-    /// The source is proven read-only.
+    /// The source is verified read-only.
     Fenced(Fenced),
-    /// The fence could not be applied or proven.
+    /// The fence could not be applied or verified.
     FenceFailed(StepFailed),
-    /// No application session is left on the source, or the time for that is over.
+    /// No application session remains on the source, or the drain timed out.
     Drained(Drained),
-    /// The source no longer carries the run's fence, or does not answer, while it is drained.
+    /// During the drain, the source lost the run's fence or stopped responding.
     DrainFailed(StepFailed),
-    /// The target holds the fenced set and nothing else.
+    /// The target has applied exactly the fenced set.
     CaughtUp(CaughtUp),
-    /// The target is still applying; for people only.
+    /// The target is still applying transactions. Informational only.
     Lagging(Lagging),
-    /// The catch-up cannot end well.
+    /// The target cannot catch up.
     CatchUpFailed(StepFailed),
     /// The source cache's offset was read.
     CacheOffset(CacheOffset),
-    /// The target cache has the source's offset.
+    /// The target cache has reached the source cache's offset.
     CacheSynced(CacheSynced),
     /// The target cache took over.
     CacheTakenOver(CacheTakenOver),
     /// The cache could not be synced or promoted.
     CacheFailed(CacheFailed),
-    /// The target is proven writable.
+    /// The target is verified writable.
     Promoted(Promoted),
-    /// The promotion was not carried out, or could not be proven.
+    /// The promotion was not performed, or could not be verified.
     PromotionFailed(PromotionFailed),
-    /// What a rollback found on the target and did there.
+    /// The target's state after a rollback restored it.
     TargetRestored(TargetRestored),
-    /// The source is proven writable.
+    /// The source is verified writable.
     Unfenced(Unfenced),
     /// The source was not unfenced.
     UnfenceFailed(UnfenceFailed),
-    /// Labels and DNS follow the record.
+    /// The labels and the DNS record were updated to match the status.
     Published(Published),
     /// The primary is lost.
     PrimaryLost(PrimaryLost),
-    /// There is nothing to fail over from any more.
+    /// The group has a writable primary again, so no failover is needed.
     PrimaryBack(PrimaryBack),
-    /// The old primary can renew no longer; for the record while it is waited for.
+    /// The old primary can no longer renew the write lease. Recorded while the run waits for the lease to expire.
     LeaseRevoked(LeaseRevoked),
-    /// The old writer has provably stopped.
+    /// The old primary is proven to have stopped accepting writes.
     WriterStopped(WriterStopped),
-    /// A step of an emergency cannot be taken at the moment.
+    /// A step of an emergency failover is blocked for now.
     EmergencyWaiting(EmergencyWaiting),
-    /// What every site answered.
+    /// The results of one probe of every site.
     Surveyed(Surveyed),
-    /// The target has applied everything that it had received.
+    /// The target has applied its entire relay log.
     RelayDrained(RelayDrained),
-    /// It cannot.
+    /// The target cannot apply its relay log.
     RelayNotDrained(RelayNotDrained),
-    /// The target is proven writable.
+    /// The target is verified writable.
     CandidatePromoted(CandidatePromoted),
-    /// The target was not promoted, or that could not be proven.
+    /// The target was not promoted, or the promotion could not be verified.
     CandidateNotPromoted(CandidateNotPromoted),
-    /// Labels and DNS follow the record of an emergency.
+    /// The labels and the DNS record were updated after an emergency failover.
     EmergencyPublished(Published),
 }
 
-/// An annotation asks for a run.
+/// An annotation requests a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Requested {
-    /// The annotation's value, exactly as it was read: only this value is ever removed (PF-REQ-08).
+    /// The annotation's value, exactly as it was read. The annotation is removed only while it has this value
+    /// (PF-REQ-08).
     pub value: String,
 }
 
-/// The annotation of a deferred request is gone.
+/// The annotation of a deferred request was removed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Cancelled {}
 
-/// The claim's probes all passed (PF-ADM-11).
+/// All probes for the claim passed (PF-ADM-11).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Granted {
-    /// The unique writable site.
+    /// The only writable site.
     pub source: SiteName,
-    /// Its server.
+    /// The source's `server_uuid`.
     pub source_server_uuid: ServerUuid,
-    /// The target's server.
+    /// The target's `server_uuid`.
     pub target_server_uuid: ServerUuid,
-    /// Readers that did not answer.
+    /// ReadOnly sites that did not respond.
     pub unreachable_readers: Vec<SiteName>,
-    /// What the pre-checks found that does not keep the run from starting (X-PRE-01).
+    /// Preflight findings that do not block the run (X-PRE-01).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
-    /// The same in words, for people.
+    /// The non-blocking findings as human-readable text.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
-    /// When that was, by the clock of the process that looked: it is evidence of that moment. Absent when an older release did.
+    /// When the probes ran, on the prober's clock. The evidence is valid only for that time. Absent if an older release
+    /// probed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<Timestamp>,
-    /// Why the run leaves the cache where it is.
+    /// Why the run does not fail over the cache.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache_skip_reason: Option<String>,
 }
@@ -129,48 +132,48 @@ pub struct Granted {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Waiting {
-    /// Why.
+    /// The wait reason.
     pub reason: WaitReason,
-    /// What exactly.
+    /// A human-readable explanation.
     pub detail: String,
 }
 
-/// Waiting cannot cure it (PF-ADM-15).
+/// The request is rejected for a reason that waiting cannot fix (PF-ADM-15).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Refused {
-    /// Why.
+    /// The reason for the rejection.
     pub reason: Reason,
-    /// What exactly.
+    /// A human-readable explanation.
     pub detail: String,
 }
 
-/// The source is proven read-only.
+/// The source is verified read-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Fenced {
     /// The server that was fenced, read on the same session.
     pub source_server_uuid: ServerUuid,
-    /// What it had executed once it was read-only.
+    /// The source's `gtid_executed` once it was read-only.
     pub gtid_set: String,
-    /// When the fence was read back.
+    /// When the fence was verified.
     pub apply_time: Timestamp,
-    /// Readers that did not answer right after the fence.
+    /// ReadOnly sites that did not respond right after the fence.
     pub unreachable_peers: Vec<SiteName>,
-    /// Sessions that held the fence up past its grace and were ended for it (X-FEN-01).
+    /// Sessions that were killed because they blocked the fence for longer than its grace period (X-FEN-01).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ended_sessions: Vec<NamedSession>,
 }
 
-/// A session, named for people.
+/// A MySQL session, described for an administrator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NamedSession {
-    /// The connection id.
+    /// The connection ID.
     pub id: u64,
-    /// The account's user.
+    /// The session's user name.
     pub user: String,
-    /// What it held or did.
+    /// The session's lock or activity.
     #[serde(default)]
     pub what: String,
 }
@@ -179,40 +182,40 @@ pub struct NamedSession {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StepFailed {
-    /// Why.
+    /// The reason for the failure.
     pub reason: Reason,
-    /// What exactly.
+    /// A human-readable explanation.
     pub detail: String,
     /// Whether a statement that changes a role may have reached a server.
     pub sent: bool,
 }
 
-/// The drain is over.
+/// The drain has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Drained {
-    /// How many application sessions are left; absent when that could not be read.
+    /// The number of application sessions that remain. Absent if they could not be counted.
     pub remaining_connections: Option<u32>,
-    /// How many sessions were ended.
+    /// The number of sessions that were killed.
     pub killed: u32,
-    /// What went wrong with the query, when something did.
+    /// The query error, if any.
     pub error: Option<String>,
-    /// Sessions that are left since the controllers' account may not end them.
+    /// Sessions that remain because the controllers' account lacks the privilege to kill them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub protected_sessions: Vec<NamedSession>,
 }
 
-/// The target holds the fenced set and nothing else.
+/// The target has applied exactly the fenced set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CaughtUp {
     /// The target's server, read on the same session.
     pub target_server_uuid: ServerUuid,
-    /// What the target has executed.
+    /// The target's `gtid_executed`.
     pub gtid_executed: String,
 }
 
-/// The target is still applying.
+/// The target is still applying transactions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Lagging {
@@ -224,20 +227,20 @@ pub struct Lagging {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CacheOffset {
-    /// The offset; absent when it could not be read (PF-DFY-02).
+    /// The offset. Absent if it could not be read (PF-DFY-02).
     pub offset: Option<u64>,
 }
 
-/// The target cache has the source's offset.
+/// The target cache has reached the source cache's offset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CacheSynced {
     /// The target's offset.
     pub target_offset: u64,
-    /// The source's offset, when it was captured and reached in one look.
+    /// The source's offset, if it was captured and reached in the same poll.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_offset: Option<u64>,
-    /// How the caches' engine takes over, as the servers say what they are.
+    /// The takeover method for the engine that the cache servers report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub method: Option<TakeoverMethod>,
 }
@@ -248,7 +251,7 @@ pub struct CacheSynced {
 pub struct CacheTakenOver {
     /// The target's offset at that time.
     pub target_offset: Option<u64>,
-    /// How it took over.
+    /// The takeover method that was used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub method: Option<TakeoverMethod>,
     /// The new master's replication ID.
@@ -260,78 +263,78 @@ pub struct CacheTakenOver {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CacheFailed {
-    /// `DragonflySyncTimeout` or `DragonflyPromotionFailed`, for which `onSyncTimeout` decides; or what became of MySQL
-    /// meanwhile, which ends the run as in every other phase (PF-LOS-01, PF-LOS-02).
+    /// `DragonflySyncTimeout` or `DragonflyPromotionFailed`, which `onSyncTimeout` handles. Or a MySQL failure during
+    /// the cache step, which ends the run as in any other phase (PF-LOS-01, PF-LOS-02).
     pub reason: Reason,
-    /// What exactly.
+    /// A human-readable explanation.
     pub detail: String,
-    /// Whether other work on the caches kept the takeover from being started.
+    /// Whether another cache operation prevented the takeover from starting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deferred: bool,
-    /// Whether a master with all sessions was seen, so that none is lost.
+    /// Whether the caches were checked and no loss of sessions was found.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_loss_found: bool,
 }
 
-/// The target is proven writable.
+/// The target is verified writable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Promoted {
     /// The promoted server, read on the same session.
     pub target_server_uuid: ServerUuid,
-    /// When it was read back writable.
+    /// When the target was verified writable.
     pub confirmation_time: Timestamp,
-    /// Peers that did not answer where that is allowed.
+    /// Sites that did not respond at a step that tolerates this.
     pub unreachable_peers: Vec<SiteName>,
 }
 
-/// The promotion was not carried out, or could not be proven.
+/// The promotion was not performed, or could not be verified.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PromotionFailed {
-    /// Why.
+    /// The reason for the failure.
     pub reason: Reason,
-    /// What exactly.
+    /// A human-readable explanation.
     pub detail: String,
     /// How far the target may have been changed.
     pub reached: PromotionReach,
-    /// Sites that answered writable or could not be read.
+    /// Sites that were writable or could not be probed.
     pub ambiguous_sites: Vec<SiteName>,
 }
 
-/// How far a promotion may have got on the target.
+/// How far a promotion may have progressed on the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum PromotionReach {
-    /// Provably no `super_read_only=OFF` was sent.
+    /// It is certain that `super_read_only=OFF` was not sent.
     NothingWritten,
     /// `super_read_only=OFF` may have reached the target.
     MayBeWritable,
-    /// The target is proven to accept writes.
+    /// The target is verified to accept writes.
     Writable,
 }
 
-/// What a rollback found on the target and did there.
+/// The target's state after a rollback restored it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TargetRestored {
-    /// Whether the target reads `super_read_only=ON`.
+    /// Whether the target has `super_read_only=ON`.
     pub super_read_only: bool,
-    /// Whether its channel runs.
+    /// Whether replication is running on the target.
     pub replicating: bool,
-    /// What went wrong, when something did.
+    /// The error, if any.
     pub detail: String,
 }
 
-/// The source is proven writable.
+/// The source is verified writable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Unfenced {
-    /// The server that answered.
+    /// The server that responded.
     pub source_server_uuid: ServerUuid,
-    /// Whether it was writable already, so that nothing was sent.
+    /// Whether the source was already writable, so that no statement was sent.
     pub already_writable: bool,
-    /// What was done about the target's replication on the way.
+    /// The state in which the target's replication was left.
     pub target: TargetRestored,
 }
 
@@ -339,24 +342,24 @@ pub struct Unfenced {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UnfenceFailed {
-    /// What the way back met.
+    /// The obstacle that stopped the rollback.
     pub cause: UnfenceObstacle,
-    /// What exactly.
+    /// A human-readable explanation.
     pub detail: String,
-    /// Whether the target has a running channel.
+    /// Whether replication is running on the target.
     pub target_replicating: bool,
-    /// Sites that answered writable or could not be read.
+    /// Sites that were writable or could not be probed.
     pub ambiguous_sites: Vec<SiteName>,
-    /// The source's server, when it answered: another one than was fenced is told (PF-RBK-08).
+    /// The source's `server_uuid`, if it responded. A server other than the fenced one is reported (PF-RBK-08).
     #[serde(default, rename = "sourceServerUUID", skip_serializing_if = "Option::is_none")]
     pub source_server_uuid: Option<ServerUuid>,
 }
 
-/// What can keep a rollback from opening the source again (PF-RBK-02).
+/// An obstacle that prevents a rollback from making the source writable again (PF-RBK-02).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum UnfenceObstacle {
-    /// Whether the target was written to cannot be read; it may be.
+    /// The target cannot be probed, so it may have accepted writes.
     TargetUnreadable,
     /// The target holds transactions outside the fenced set.
     TargetHasOtherTransactions,
@@ -364,25 +367,25 @@ pub enum UnfenceObstacle {
     BothWritable,
     /// Another site is writable.
     ForeignWritable,
-    /// The source did not answer for the loss window.
+    /// The source did not respond within the loss window.
     SourceLost,
-    /// The fence is not provably the run's.
+    /// The run cannot prove that it applied the fence.
     FenceNotAttributable,
     /// Statements kept failing.
     StatementsFailed,
 }
 
-/// Labels and DNS follow the record.
+/// The labels and the DNS record were updated to match the status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Published {
-    /// `Applied` or `Failed`; absent when the group has no DNS record.
+    /// `Applied` or `Failed`. Absent when the group has no DNS record.
     pub dns: Option<StepState>,
-    /// What went wrong with DNS.
+    /// The error from the DNS update.
     pub dns_error: Option<String>,
-    /// What went wrong with the labels; the level-triggered publisher repairs it later.
+    /// The error from the label update. The level-triggered publisher repairs the labels later.
     pub label_error: Option<String>,
-    /// When it was done.
+    /// When the update was attempted.
     pub attempt_time: Timestamp,
 }
 
@@ -399,7 +402,7 @@ impl fmt::Display for NamedSession {
 }
 
 impl Fact {
-    /// Whether it is about an emergency rather than about a planned run.
+    /// Whether the fact concerns an emergency failover rather than a planned one.
     pub const fn is_of_emergency(&self) -> bool {
         match self {
             Self::PrimaryLost(_)
@@ -438,7 +441,7 @@ impl Fact {
         }
     }
 
-    /// Whether a site is proven to have taken the role over.
+    /// Whether the fact reports a verified promotion.
     pub const fn is_promotion(&self) -> bool {
         matches!(self, Self::Promoted(_) | Self::CandidatePromoted(_))
     }

@@ -1,4 +1,4 @@
-//! What keeps a site from doing a job in its group: `status.sites[].problems`.
+//! `status.sites[].problems`: the problems that disqualify a site from a job in its group.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub enum SiteJob {
-    /// The primary that hands its role over in a planned failover.
+    /// The primary that a planned failover demotes.
     Source,
     /// The site that is promoted.
     Target,
@@ -30,10 +30,10 @@ pub struct SiteProblem {
     pub code: String,
     /// The problem, the evidence and the fix.
     pub message: String,
-    /// The jobs that the site cannot do because of it.
+    /// The jobs that the problem disqualifies the site from.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unfit_for: Vec<SiteJob>,
-    /// When it was first seen. Only set for a problem that one probe of the server cannot rule out.
+    /// When the problem was first seen. Only set for a problem that one probe of the server cannot rule out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
     /// For a setting that skips changes: how many transactions the site had executed before the setting took effect.

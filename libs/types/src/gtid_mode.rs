@@ -3,30 +3,30 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// `@@GLOBAL.gtid_mode`, in the order in which a server is brought to the last one: a step at a time.
+/// `@@GLOBAL.gtid_mode`. The variants are in the order of the steps that enable GTIDs online.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum GtidMode {
-    /// No transaction gets one, and none that has one is taken.
+    /// New transactions are anonymous, and replicated transactions must be anonymous.
     Off,
-    /// None gets one, either kind is taken.
+    /// New transactions are anonymous, and replicated transactions may be of either kind.
     OffPermissive,
-    /// Each gets one, either kind is taken.
+    /// New transactions get a GTID, and replicated transactions may be of either kind.
     OnPermissive,
-    /// Each gets one, and none without is taken. Needs `enforce_gtid_consistency=ON`, without which no server has this mode.
+    /// New transactions get a GTID, and replicated transactions must have one. Requires `enforce_gtid_consistency=ON`.
     #[default]
     On,
 }
 
-/// A word that is no mode.
+/// An unknown `gtid_mode` value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no gtid_mode")]
+#[error("{0:?} is not a valid gtid_mode")]
 pub struct UnknownGtidMode(pub String);
 
 impl GtidMode {
     /// Every mode, in the order of the steps.
     pub const ALL: [Self; 4] = [Self::Off, Self::OffPermissive, Self::OnPermissive, Self::On];
 
-    /// The server's word for it.
+    /// The value as the server reports it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Off => "OFF",

@@ -1,8 +1,8 @@
-//! Deployment holds: a deployment's word that planned failovers, ordered updates and in-place restores are to wait.
+//! Deployment holds, with which a deployment makes planned failovers, ordered updates and in-place restores wait.
 //!
-//! A hold is a `coordination.k8s.io/Lease`, and it stands for as long as that object is there. No program compares the clocks
-//! of two machines: admission, which ends a hold that was not renewed, has watched it unchanged for its whole duration on its own
-//! monotonic clock, and deletes exactly the version that it watched (report B42).
+//! A hold is a `coordination.k8s.io/Lease`, and is in effect for as long as that object exists. The clocks of two
+//! machines are never compared. The admission controller expires a hold after it has watched it stay unchanged for its
+//! whole duration on its own monotonic clock, and it deletes exactly the version that it watched (report B42).
 
 use std::time::Duration;
 
@@ -12,48 +12,49 @@ use crate::time::{ConfigDuration, Timestamp};
 /// The bounds of a hold's duration (reference, "Deployment coordination").
 pub const HOLD_DURATION_BOUNDS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(120));
 
-/// One hold, as one read of its Lease shows it.
+/// A deployment hold, from one read of its Lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeploymentHold {
-    /// The Lease's name; its namespace is the group's.
+    /// The Lease's name. The Lease is in the group's namespace.
     pub name: String,
-    /// Which Lease of that name.
+    /// The Lease's UID.
     pub uid: ObjectUid,
-    /// The version that was read: a renewal makes another one.
+    /// The version that was read. Each renewal changes it.
     pub resource_version: ResourceVersion,
     /// The group that is held.
     pub group: GroupKey,
-    /// Which object of that name; absent when the Lease does not say.
+    /// The group's UID. Absent when the Lease has no owner reference.
     pub group_uid: Option<ObjectUid>,
-    /// What is being done, like `deploy`.
+    /// The operation that the hold protects, such as `deploy`.
     pub operation: String,
-    /// To what, like `web-7f9c`.
+    /// The instance that the operation applies to, such as `web-7f9c`.
     pub instance: String,
-    /// Who holds it.
+    /// The identity of the holder.
     pub holder: String,
-    /// How long it stands after each renewal.
+    /// How long the hold lasts after each renewal.
     pub duration: ConfigDuration,
-    /// `status.topologyGeneration` when it was taken: a later one revokes it (PF-TOP-07).
+    /// `status.topologyGeneration` when the hold was taken. A later generation revokes the hold (PF-TOP-07).
     pub topology_generation: u64,
-    /// When it was taken, by its holder's clock: for people only.
+    /// When the hold was taken, on the holder's clock. For display only.
     pub since: Option<Timestamp>,
 }
 
-/// A hold that stands, as a decision needs it.
+/// An active hold, with the fields that admission decisions need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StandingHold {
-    /// What is being done.
+    /// The operation that the hold protects.
     pub operation: String,
-    /// To what.
+    /// The instance that the operation applies to.
     pub instance: String,
-    /// Who holds it.
+    /// The identity of the holder.
     pub holder: String,
-    /// When it is over at the latest unless it is renewed, by the reader's own clock.
+    /// The latest time at which the hold expires unless it is renewed, on the reader's clock.
     pub until: Timestamp,
 }
 
 impl DeploymentHold {
-    /// Whether it is about this very object: a group made again under the name inherits no hold (PF-CLM-08).
+    /// Whether the hold applies to this object. A group that is recreated under the same name inherits no hold
+    /// (PF-CLM-08).
     pub fn is_about(&self, key: &GroupKey, uid: &ObjectUid) -> bool {
         self.group == *key && self.group_uid.as_ref().is_none_or(|own| own == uid)
     }

@@ -1,4 +1,4 @@
-//! Identifiers: each kind of id is a type of its own, so that none is passed where another is meant.
+//! Identifiers. Each kind has its own type, so that they cannot be mixed up.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,7 +15,7 @@ macro_rules! text_id {
         pub struct $name(String);
 
         impl $name {
-            /// Wraps the text as it is.
+            /// Wraps the text without validating it.
             pub fn new(text: impl Into<String>) -> Self {
                 Self(text.into())
             }
@@ -76,29 +76,30 @@ macro_rules! uuid_id {
 }
 
 text_id!(
-    /// A site of a group, as `spec.sites[].name` says it.
+    /// The name of a site, from `spec.sites[].name`.
     SiteName
 );
 text_id!(
-    /// `metadata.uid` of a group: a group deleted and made again under the same name has another one (PF-CLM-08).
+    /// The `metadata.uid` of a group. A group that is deleted and recreated under the same name gets a new UID
+    /// (PF-CLM-08).
     ObjectUid
 );
 text_id!(
-    /// `metadata.resourceVersion`: opaque, only ever compared for equality by the API server.
+    /// `metadata.resourceVersion`: an opaque value that is only compared for equality.
     ResourceVersion
 );
 
 uuid_id!(
-    /// The id of one run of a planned failover (PF-REQ-01).
+    /// The ID of one run of a planned failover (PF-REQ-01).
     RunId
 );
 uuid_id!(
-    /// `@@server_uuid` of a MySQL server: which server it is, whatever its address (report B08, B73).
+    /// The `@@server_uuid` of a MySQL server, which identifies it regardless of its address (report B08, B73).
     ServerUuid
 );
 
 impl RunId {
-    /// The id of a block that has none (PF-DUR-10).
+    /// The ID used for a legacy block that has none (PF-DUR-10).
     pub const UNKNOWN: Self = Self(Uuid::nil());
 }
 
@@ -112,7 +113,7 @@ pub struct GroupKey {
 }
 
 impl GroupKey {
-    /// A key of its two parts.
+    /// Creates a key from a namespace and a name.
     pub fn new(namespace: impl Into<String>, name: impl Into<String>) -> Self {
         Self {
             namespace: namespace.into(),
@@ -127,12 +128,12 @@ impl fmt::Display for GroupKey {
     }
 }
 
-/// The count of durable writes of one run, from 1 (architecture, choice 2).
+/// The number of times that a run has updated its record, starting at 1 (architecture, choice 2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Revision(u64);
 
-/// The number of times the group's claim has been taken: a later taking has a larger number.
+/// The number of times that the group's claim has been taken. A later claim has a higher epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Epoch(u64);
@@ -150,7 +151,7 @@ macro_rules! counter {
                 self.0
             }
 
-            /// The next number; stays at the largest one, which no group reaches.
+            /// The next number. It saturates at a maximum that no group reaches.
             pub const fn next(self) -> Self {
                 Self(self.0.saturating_add(1))
             }

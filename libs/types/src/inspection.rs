@@ -1,5 +1,5 @@
-//! What a server reports beyond its role and GTID sets: the settings that decide whether it holds and forwards all data, and the commits
-//! that are in progress.
+//! Server state beyond the role and GTID sets: the settings that determine whether a server stores and forwards all
+//! data, and the commits in progress.
 
 use std::collections::BTreeMap;
 
@@ -23,10 +23,10 @@ pub struct ServerSettings {
     pub reset_count: u64,
     /// `gtid_purged`.
     pub purged: String,
-    /// The first events of the oldest binary log, which only a purge or a reset replaces. Read only while nothing was purged and there is
-    /// no channel; empty otherwise.
+    /// The first events of the oldest binary log, which only a purge or a reset replaces. Read only while nothing was
+    /// purged and there is no channel; empty otherwise.
     pub first_events: Vec<String>,
-    /// The state of the guard; absent in a group without a write lease.
+    /// The state of the guard. Absent in a group without a write lease.
     pub guard: Option<GuardObservation>,
 }
 
@@ -34,18 +34,18 @@ pub struct ServerSettings {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ChannelSettings {
-    /// Its name; empty for the default channel.
+    /// The channel's name. Empty for the default channel.
     pub name: String,
-    /// Its source, as `host:port`.
+    /// The channel's source, as `host:port`.
     pub source: String,
-    /// Whether it uses GTID auto-positioning.
+    /// Whether the channel uses GTID auto-positioning.
     pub auto_position: bool,
     /// Whether the receiver is started and has not reached its source yet.
     pub connecting: bool,
     /// The kind of `UNTIL` condition that the applier was last started with, such as `SQL_BEFORE_GTIDS`.
     pub until: Option<String>,
-    /// Options of `CHANGE REPLICATION SOURCE TO` that differ from the default and that the controllers do not set, such as
-    /// `REQUIRE_ROW_FORMAT = 1`.
+    /// Options of `CHANGE REPLICATION SOURCE TO` that differ from the default and that the controllers do not set, such
+    /// as `REQUIRE_ROW_FORMAT = 1`.
     pub options: Vec<String>,
 }
 
@@ -57,7 +57,8 @@ pub struct CommitActivity {
     pub gtid_executed: String,
     /// The GTIDs of the transactions that are being committed (`gtid_owned`), as a GTID set.
     pub in_progress: String,
-    /// The commit that has waited longest. A commit that waits for an acknowledgement is preferred, since others queue behind it.
+    /// The commit that has waited longest. A commit that waits for an acknowledgement is preferred, since others queue
+    /// behind it.
     pub waiting: Option<WaitingCommit>,
     /// The rows that the largest committing transaction has changed.
     pub largest_transaction_rows: u64,
@@ -79,7 +80,7 @@ pub struct WaitingCommit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CommitWait {
-    /// Too few replicas have acknowledged it.
+    /// Too few replicas have acknowledged the commit.
     Acknowledgement,
     /// The binary log or the storage engine has not completed the write.
     Storage,

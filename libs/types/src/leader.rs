@@ -1,4 +1,4 @@
-//! Which replica of a binary acts, in words: one process leads, by a Lease of the binary's own.
+//! Leader election types. Each controller has its own Lease, and only the pod that holds it acts.
 //!
 //! ```text
 //! Lease bloodraven-<binary> ─► LeaderLease { holder <instance>/<process>, duration, transitions }
@@ -9,42 +9,43 @@ use std::fmt;
 use crate::ids::{ObjectUid, ResourceVersion};
 use crate::lease::LeaseDuration;
 
-/// One process of a binary. Written `<instance>/<process>`.
+/// One process of a controller, written as `<instance>/<process>`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ReplicaIdentity {
-    /// The replica's name, which no other replica of the binary has at the same time: the pod's.
+    /// The pod name, which is unique among the controller's running pods.
     pub instance: String,
-    /// The process: another one after each start.
+    /// Identifies the process. It changes on every start.
     pub process: String,
-    /// The run of the machine that the process belongs to; nothing where it is not known. A process of the same instance that
-    /// begins in the same run of the same machine begins after its predecessor has ended.
+    /// The boot ID of the machine, if known. Two processes with the same instance and boot ID cannot overlap: the later
+    /// one starts after the earlier one has exited.
     pub boot: Option<String>,
 }
 
-/// One version of a leader's Lease, as a read shows it or a conditioned write made it. A read is a hint; the write is proof.
+/// One version of a leader Lease, from a read or a conditional write. A read is only a hint. An accepted write is
+/// proof.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderLease {
-    /// Which object of that name.
+    /// The Lease's UID.
     pub uid: ObjectUid,
-    /// The version; the next write is conditioned on it.
+    /// The resource version, which is the precondition of the next write.
     pub version: ResourceVersion,
-    /// What it says.
+    /// The contents of the leader Lease.
     pub content: LeaderContent,
 }
 
-/// What a leader's Lease says.
+/// The contents of the leader Lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderContent {
-    /// Which replica leads; none when the last leader has given it back.
+    /// The leader. `None` if the last leader released the Lease.
     pub holder: Option<ReplicaIdentity>,
-    /// How long the last renewal holds: what binds every replica that waits.
+    /// How long the last renewal lasts. Every standby pod must wait this long.
     pub duration: LeaseDuration,
-    /// How often another process took it.
+    /// The number of times that the holder has changed.
     pub transitions: u64,
 }
 
 impl ReplicaIdentity {
-    /// Reads what stands in a Lease. A text that is none of ours is a holder all the same.
+    /// Parses a Lease's `holderIdentity`. A value in another format still counts as a holder.
     pub fn read(text: &str, boot: Option<&str>) -> Self {
         let (instance, process) = text.rsplit_once('/').unwrap_or((text, ""));
         Self {
@@ -54,7 +55,8 @@ impl ReplicaIdentity {
         }
     }
 
-    /// Whether `former` is the process that this one replaces: it has ended, or this one would not run under its name.
+    /// Whether this process replaces `former`. If so, `former` has exited, because this process runs under the same
+    /// name.
     pub fn replaces(&self, former: &Self) -> bool {
         self.instance == former.instance
             && self.process != former.process
@@ -73,7 +75,7 @@ impl fmt::Display for ReplicaIdentity {
 mod tests {
     use super::*;
 
-    /// A restarted replica knows its predecessor, and takes neither another replica nor one of another machine for it.
+    /// A restarted process recognises its predecessor, and does not mistake another pod or machine for it.
     #[test]
     fn a_predecessor_is_known() {
         let own = ReplicaIdentity::read("fencer-a/2", Some("boot-1"));

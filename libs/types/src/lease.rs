@@ -1,10 +1,10 @@
-//! The write lease in words: who may take writes, in which epoch, for how long, and when on which clock.
+//! Write lease types: which server may accept writes, in which epoch, and for how long.
 //!
 //! ```text
 //! Lease mysql-<group>-writer ─► WriteLease { state: Held | Revoked | Released, holder <site>/<server_uuid>, duration, epoch }
 //! ```
 //!
-//! Spans are counted on monotonic clocks only ([`MonotonicTime`]); two machines' clocks are never compared.
+//! Durations are measured only on monotonic clocks ([`MonotonicTime`]). The clocks of two machines are never compared.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -18,22 +18,22 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use crate::ids::{ObjectUid, ResourceVersion, ServerUuid, SiteName};
 use crate::time::Timestamp;
 
-/// How often the write lease has changed hands or was taken away (`leaseTransitions`).
+/// The number of times that the write lease has changed holder or was revoked (`leaseTransitions`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct LeaseEpoch(u64);
 
-/// A moment on one process's monotonic clock, as the time since an arbitrary start that never goes back. Worth nothing to
-/// another process, and nothing to the same one after a restart.
+/// A time on one process's monotonic clock, measured from an arbitrary start. It is meaningless to any other process,
+/// and after a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MonotonicTime(Duration);
 
-/// How long a renewal holds, in whole seconds, as it is recorded in the lease (`leaseDurationSeconds`).
+/// How long a renewal lasts, in whole seconds, as recorded in the lease (`leaseDurationSeconds`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct LeaseDuration(u32);
 
-/// Who may take writes: a site's server, by its identity and not its address. Written `<site>/<server_uuid>`.
+/// The server that may accept writes, identified by UUID rather than address. Written as `<site>/<server_uuid>`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HolderIdentity {
     /// The site.
@@ -42,51 +42,53 @@ pub struct HolderIdentity {
     pub server_uuid: ServerUuid,
 }
 
-/// The text names no holder.
+/// An error parsing a [`HolderIdentity`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} names no holder of a write lease (like iad/6b0f3c53-…): {problem}")]
+#[error("{text:?} is not a valid write lease holder (like iad/6b0f3c53-…): {problem}")]
 pub struct ParseHolderError {
     text: String,
     problem: &'static str,
 }
 
-/// In which state a lease is. The last holder stays known in all of them.
+/// The state of a write lease. The last holder is recorded in every state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub enum LeaseState {
-    /// The holder may take writes until its last accepted renewal runs out.
+    /// The holder may accept writes until its last accepted renewal expires.
     Held,
-    /// Taken away by the topology manager in an emergency: the former holder's last renewal may still run.
+    /// Revoked by the topology manager in an emergency failover. The former holder's last renewal may not have expired
+    /// yet.
     Revoked,
-    /// Given back by the holder itself, after it has read its server back as read-only or seen it gone: no site takes writes.
+    /// Released by the holder, after it verified that its server is read-only or has exited. No site accepts writes.
     Released,
 }
 
-/// One version of the lease, as a read shows it or a conditioned write made it. A read is a hint; the write is proof.
+/// One version of the lease, from a read or a conditional write. A read is only a hint. An accepted write is proof.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteLease {
-    /// Which object of that name.
+    /// The Lease's UID.
     pub uid: ObjectUid,
-    /// The version; the next write is conditioned on it.
+    /// The resource version, which is the precondition of the next write.
     pub version: ResourceVersion,
-    /// Its state.
+    /// The lease's state.
     pub state: LeaseState,
-    /// Who holds it, or held it last.
+    /// The current or last holder.
     pub holder: HolderIdentity,
-    /// The duration that the last renewal, or the grant, was recorded with: what binds every program that waits.
+    /// The duration recorded with the last renewal or the grant. Anything that waits for the lease to expire must use
+    /// it.
     pub duration: LeaseDuration,
     /// The epoch.
     pub epoch: LeaseEpoch,
-    /// The sites that the holder may ask for promises once it cannot renew: the candidates that its last renewal knew of. Absent while the
-    /// holder has not renewed, or is of an older release.
+    /// The sites that the holder may ask for promises if it cannot renew: the candidates known at its last renewal.
+    /// Absent until the holder renews, or if it runs an older release.
     pub peers: Option<BTreeSet<SiteName>>,
 }
 
-/// What a conditioned write makes of the lease.
+/// The contents that a conditional write stores in the lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseContent {
-    /// Its state.
+    /// The lease's state.
     pub state: LeaseState,
-    /// Who holds it, or held it last.
+    /// The current or last holder.
     pub holder: HolderIdentity,
     /// The recorded duration.
     pub duration: LeaseDuration,
@@ -96,80 +98,82 @@ pub struct LeaseContent {
     pub peers: Option<BTreeSet<SiteName>>,
 }
 
-/// A candidate's promise to the holder: "I have consented to no newer epoch, and a controller that asks for my consent is told to wait
-/// for the end of this" (X-LEASE-02).
+/// A candidate's promise to the holder: it has not consented to a newer epoch, and a controller that requests its
+/// consent must wait until the promise expires (X-LEASE-02).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Promise {
     /// The holder's epoch.
     pub epoch: LeaseEpoch,
-    /// How long, counted from the moment at which the request came.
+    /// The duration of the promise, measured from when the request arrived.
     pub duration: LeaseDuration,
 }
 
-/// A candidate's consent to an epoch: it makes no promise for an older one any more.
+/// A candidate's consent to an epoch. The candidate makes no more promises for older epochs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Consented {
-    /// The newest epoch consented to: the one asked for or a newer one.
+    /// The newest epoch consented to: the requested one or a newer one.
     pub epoch: LeaseEpoch,
-    /// How long the last promise for an older epoch still runs. The candidate must not be opened before.
+    /// The remaining time of the last promise for an older epoch. The candidate must not be made writable before it
+    /// expires.
     pub promise_runs_for: Duration,
 }
 
-/// No promise is made.
+/// A promise was refused because its epoch is outdated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the promise is asked for epoch {asked}, epoch {consented} has been consented to")]
+#[error("a promise was requested for epoch {asked}, but this sidecar has consented to epoch {consented}")]
 pub struct RefusedPromise {
-    /// The holder's.
+    /// The holder's epoch.
     pub asked: LeaseEpoch,
-    /// The newest one known here.
+    /// The newest epoch that this sidecar knows.
     pub consented: LeaseEpoch,
 }
 
-/// What a sidecar says of itself. A hint: only its server's answers and conditioned writes are proof.
+/// The status that a sidecar reports. It is only a hint: proof comes from the server's responses and from conditional
+/// writes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SidecarStatus {
-    /// Its site.
+    /// The sidecar's site.
     pub site: SiteName,
-    /// The server beside it, when it has seen one.
+    /// The UUID of the sidecar's server, if it has seen one.
     pub server_uuid: Option<ServerUuid>,
-    /// What is wrong with the path of the lease: nothing when the site can be made primary.
+    /// Problems that would prevent the sidecar from holding the lease. Empty if the site can be promoted.
     pub problems: Vec<String>,
-    /// When the first of the certificates ends by which it and those who ask it know each other.
+    /// The earliest expiry time of the certificates that authenticate the sidecar and its clients to each other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_end: Option<Timestamp>,
 }
 
-/// What another sidecar, a controller or an administrator asks a sidecar.
+/// A request to a sidecar from another sidecar, a controller or an administrator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SidecarRequest {
-    /// The holder's sidecar wants a promise.
+    /// The holder's sidecar requests a promise.
     Promise {
-        /// For its epoch.
+        /// The holder's epoch.
         epoch: LeaseEpoch,
-        /// For so long.
+        /// The requested duration.
         duration: LeaseDuration,
     },
-    /// A controller wants consent to an epoch.
+    /// A controller requests consent to an epoch.
     Consent {
         /// The epoch.
         epoch: LeaseEpoch,
     },
-    /// An administrator or a controller wants to know how the sidecar is.
+    /// An administrator or a controller requests the sidecar's status.
     Status,
 }
 
-/// What it is answered.
+/// A sidecar's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SidecarAnswer {
-    /// A promise, on disk by now.
+    /// A promise, already persisted to disk.
     Promise(Promise),
-    /// Consent, on disk by now.
+    /// Consent, already persisted to disk.
     Consented(Consented),
-    /// How the sidecar is.
+    /// The sidecar's status.
     Status(SidecarStatus),
-    /// Nothing of that.
+    /// The request was refused for the given reason.
     Refused(String),
 }
 
@@ -184,7 +188,7 @@ impl LeaseEpoch {
         self.0
     }
 
-    /// The next one.
+    /// The next epoch.
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
@@ -201,32 +205,32 @@ impl fmt::Display for LeaseEpoch {
 pub type Moment = MonotonicTime;
 
 impl MonotonicTime {
-    /// The moment so long after the clock's start.
+    /// The time at the given offset from the clock's start.
     pub const fn new(since_start: Duration) -> Self {
         Self(since_start)
     }
 
-    /// The moment `span` later.
+    /// The time `span` later.
     pub const fn after(self, span: Duration) -> Self {
         Self(self.0.saturating_add(span))
     }
 
-    /// The moment `span` earlier; the clock's start when that is before it.
+    /// The time `span` earlier, saturating at the clock's start.
     pub const fn before(self, span: Duration) -> Self {
         Self(self.0.saturating_sub(span))
     }
 
-    /// How long after `earlier` this is; zero when it is not.
+    /// The time elapsed since `earlier`, or zero if `earlier` is later.
     pub const fn since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
 }
 
 impl LeaseDuration {
-    /// The shortest.
+    /// The minimum duration.
     pub const FLOOR: Self = Self(3);
 
-    /// That many seconds, and never less than the floor.
+    /// A duration of `seconds`, raised to [`Self::FLOOR`] if necessary.
     pub const fn seconds(seconds: u32) -> Self {
         if seconds < Self::FLOOR.0 {
             Self::FLOOR
@@ -235,7 +239,7 @@ impl LeaseDuration {
         }
     }
 
-    /// The whole seconds of `duration`, and never less than the floor.
+    /// `duration` rounded down to whole seconds, and raised to [`Self::FLOOR`] if necessary.
     pub fn from_duration(duration: Duration) -> Self {
         Self::seconds(u32::try_from(duration.as_secs()).unwrap_or(u32::MAX))
     }
@@ -256,17 +260,18 @@ impl LeaseDuration {
         Duration::from_secs(self.0 as u64)
     }
 
-    /// What covers clocks that run at different speeds and the time that a fence takes: 500 ms or 5 %, whichever is more.
+    /// The allowance for clock drift and for the time that a fence takes: 500 ms or 5%, whichever is greater.
     pub fn margin(self) -> Duration {
         (self.get() / 20).max(Duration::from_millis(500))
     }
 
-    /// How long the holder goes on after it *sent* a renewal that was accepted: then it fences.
+    /// How long after *sending* an accepted renewal the holder may stay writable before it fences its server.
     pub fn for_holder(self) -> Duration {
         self.get().saturating_sub(self.margin())
     }
 
-    /// How long the topology manager waits for the lease's end after the last moment at which a renewal can have been accepted.
+    /// How long the topology manager waits for the lease to expire, from the last moment at which a renewal could have
+    /// been accepted.
     pub fn for_waiter(self) -> Duration {
         self.get() + self.margin()
     }
@@ -279,7 +284,7 @@ impl fmt::Display for LeaseDuration {
 }
 
 impl HolderIdentity {
-    /// A holder of its two parts.
+    /// Creates a holder identity.
     pub const fn new(site: SiteName, server_uuid: ServerUuid) -> Self {
         Self { site, server_uuid }
     }
@@ -305,7 +310,7 @@ impl FromStr for HolderIdentity {
         }
         let server_uuid = server
             .parse()
-            .map_err(|_| failed("what follows the slash is no UUID"))?;
+            .map_err(|_| failed("the part after the slash is not a UUID"))?;
         Ok(Self::new(SiteName::from(site), server_uuid))
     }
 }
@@ -339,7 +344,7 @@ impl JsonSchema for HolderIdentity {
 }
 
 impl LeaseState {
-    /// Its name in the lease.
+    /// The value stored in the Lease.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Held => "Held",
@@ -356,12 +361,12 @@ impl fmt::Display for LeaseState {
 }
 
 impl WriteLease {
-    /// Whether it names this server as the one that may take writes.
+    /// Whether the lease allows this server to accept writes.
     pub fn is_held_by(&self, holder: &HolderIdentity) -> bool {
         self.state == LeaseState::Held && self.holder == *holder
     }
 
-    /// What it says, apart from the object that says it.
+    /// The lease's contents, without its UID and version.
     pub fn content(&self) -> LeaseContent {
         LeaseContent {
             state: self.state,
@@ -377,8 +382,8 @@ impl WriteLease {
 mod tests {
     use super::*;
 
-    /// X-LEASE-01: the margin is half a second or a twentieth, whichever is more, and is taken from the holder and given to
-    /// the program that waits.
+    /// X-LEASE-01: the margin is 500 ms or 5%, whichever is greater. It shortens the holder's time and lengthens the
+    /// waiter's.
     #[test]
     fn margins() {
         for (seconds, margin) in [(3, 500), (10, 500), (20, 1000), (60, 3000)] {
@@ -394,7 +399,7 @@ mod tests {
         );
     }
 
-    /// X-LEASE-01: a holder is named by site and server, and what names none is refused with the text that was given.
+    /// X-LEASE-01: a holder identity round-trips, and an invalid one is rejected with an error that quotes it.
     #[test]
     fn holders_read_back() {
         let text = "iad/6b0f3c53-0000-4000-8000-000000000001";

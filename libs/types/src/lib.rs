@@ -1,7 +1,7 @@
-//! The words of the domain: ids, moments, spans, vocabularies, the run record, the group, facts and commands.
+//! Domain types: IDs, times, durations, enums, the run record, the group, facts and commands.
 //!
 //! ```text
-//! words ─► record ─► group        fact, command: what the binaries tell one another
+//! enums ─► record ─► group        fact, command: messages between the controllers
 //! ```
 //!
 //! Everything here is plain data. This crate does no IO and has no clock.
@@ -11,6 +11,7 @@ pub mod bounds;
 pub mod cache;
 pub mod command;
 pub mod emergency;
+pub mod enums;
 pub mod fact;
 pub mod fitness;
 pub mod group;
@@ -33,7 +34,12 @@ pub mod runbook;
 pub mod schedule;
 pub mod time;
 pub mod tls;
-pub mod words;
+
+/// The former name of [`enums`].
+#[deprecated(note = "renamed to `enums`")]
+pub mod words {
+    pub use crate::enums::*;
+}
 
 pub use command::Command;
 pub use emergency::EmergencyFailover;
@@ -51,4 +57,4 @@ pub use time::{ConfigDuration, Timestamp};
 #[expect(deprecated, reason = "the names of the first release keep working")]
 pub use {lease::Moment, time::Span};
 
-pub use words::{EventReason, Outcome, Phase, Reason, SiteRole, SiteState, StepState, WaitReason, Warning};
+pub use enums::{EventReason, Outcome, Phase, Reason, SiteRole, SiteState, StepState, WaitReason, Warning};

@@ -1,11 +1,12 @@
-//! The terminal marker: how a run ended when its status could not be written, in the object's annotations.
+//! The terminal marker: annotations that record a run's result when its status cannot be written.
 //!
 //! ```text
-//! planned-failover-terminal   the marker, the contract's payload: what tools and people read
-//! planned-failover-ended      the same end in full, so that the record is rebuilt by the next status writer
+//! planned-failover-terminal   the marker, in the documented format, for tools and administrators
+//! planned-failover-ended      the full result, from which the next status writer rebuilds the record
 //! ```
 //!
-//! The second one stays when an administrator removes the marker, so that no process acts for the run again (PF-DUR-07).
+//! The second annotation remains if an administrator removes the marker, so that no process resumes the run
+//! (PF-DUR-07).
 
 use std::fmt;
 
@@ -13,13 +14,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::annotation;
+use crate::enums::{Outcome, Reason, Warning};
 use crate::group::Group;
 use crate::ids::{RunId, SiteName};
 use crate::record::RunResult;
 use crate::time::Timestamp;
-use crate::words::{Outcome, Reason, Warning};
 
-/// The only version of the payload that proves anything.
+/// The only payload version that is accepted as evidence.
 pub const SCHEMA_VERSION: u32 = 1;
 
 /// The value of the annotation `planned-failover-terminal` (PF-DUR-04).
@@ -28,20 +29,20 @@ pub const SCHEMA_VERSION: u32 = 1;
 pub struct TerminalMarker {
     /// [`SCHEMA_VERSION`].
     pub schema_version: u32,
-    /// The run that it ends.
+    /// The run that the marker ends.
     #[serde(rename = "runID")]
     pub run_id: RunId,
-    /// What the group was left in.
+    /// The state in which the run left the group.
     pub outcome: Outcome,
-    /// Why; absent for `Succeeded`.
+    /// The reason for the outcome. Absent for `Succeeded`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
-    /// What qualifies it.
+    /// Warnings attached to the outcome.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
 }
 
-/// The value of the annotation `planned-failover-ended`: the end as it goes on the record.
+/// The value of the annotation `planned-failover-ended`: the result to copy into the run record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EndedRun {
@@ -50,37 +51,37 @@ pub struct EndedRun {
     /// The run.
     #[serde(rename = "runID")]
     pub run_id: RunId,
-    /// Its result.
+    /// The run's result.
     pub result: RunResult,
-    /// Its message.
+    /// The run's final message.
     pub message: String,
     /// For a hold: the sites that the failing step classified.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ambiguous_sites: Vec<SiteName>,
 }
 
-/// Why a value is no marker. Such a value proves nothing (PF-DUR-06).
+/// An invalid terminal marker. It is not accepted as evidence (PF-DUR-06).
 #[derive(Debug, thiserror::Error)]
 pub enum MarkerError {
-    /// It is not this payload.
-    #[error("{value:?} is no terminal marker")]
+    /// The value is not a marker payload.
+    #[error("{value:?} is not a terminal marker")]
     Payload {
         /// The whole value.
         value: String,
-        /// What its parser says.
+        /// The JSON parse error.
         #[source]
         source: serde_json::Error,
     },
-    /// It is of another version.
+    /// The payload has an unsupported version.
     #[error("the terminal marker has schemaVersion {found}, not {SCHEMA_VERSION}")]
     Version {
-        /// Its version.
+        /// The version that was found.
         found: u32,
     },
 }
 
 impl TerminalMarker {
-    /// The marker of an end.
+    /// Builds the marker for an ended run.
     pub fn of_end(ended: &EndedRun) -> Self {
         Self {
             schema_version: SCHEMA_VERSION,
@@ -91,10 +92,10 @@ impl TerminalMarker {
         }
     }
 
-    /// Reads the annotation's value.
+    /// Parses the annotation's value.
     ///
     /// # Errors
-    /// When it is another payload or version.
+    /// When the value is not a marker payload, or has an unsupported version.
     pub fn parse(value: &str) -> Result<Self, MarkerError> {
         let marker: Self = serde_json::from_str(value).map_err(|source| MarkerError::Payload {
             value: value.to_owned(),
@@ -109,30 +110,31 @@ impl TerminalMarker {
         }
     }
 
-    /// The group's marker; one that proves nothing is none.
+    /// The group's marker. `None` if it is absent or invalid.
     pub fn of(group: &Group) -> Option<Self> {
         Self::parse(group.annotation(annotation::TERMINAL)?).ok()
     }
 
-    /// The group's marker when it ends this run.
+    /// The group's marker, if it ends the given run.
     pub fn ending(group: &Group, run_id: RunId) -> Option<Self> {
         Self::of(group).filter(|marker| marker.run_id == run_id)
     }
 
-    /// Whether it carries an automation hold.
+    /// Whether the marker imposes an automation hold.
     pub fn is_hold(&self) -> bool {
         self.outcome == Outcome::ManualRecoveryRequired
     }
 }
 
 impl EndedRun {
-    /// The end that the group's annotations tell of this run, marker or not.
+    /// The run's result from the `planned-failover-ended` annotation, whether or not the marker is present.
     pub fn of(group: &Group, run_id: RunId) -> Option<Self> {
         let ended: Self = serde_json::from_str(group.annotation(annotation::ENDED)?).ok()?;
         (ended.run_id == run_id && ended.schema_version == SCHEMA_VERSION).then_some(ended)
     }
 
-    /// The end that a marker alone tells: nothing but its payload is known, so a hold counts every site (PF-HLD-03).
+    /// Reconstructs the result from the marker alone. The marker lists no sites, so a hold covers every site
+    /// (PF-HLD-03).
     pub fn of_marker(group: &Group, marker: TerminalMarker, now: Timestamp) -> Self {
         let message = match marker.reason {
             Some(reason) => format!("ended by the terminal marker: {}:{reason}", marker.outcome),
@@ -187,7 +189,7 @@ mod tests {
         }
     }
 
-    /// The payload is the contract's, key by key, and warnings are left out when there are none. spec: PF-DUR-04
+    /// The payload matches the documented format key by key, and empty warnings are omitted. spec: PF-DUR-04
     #[test]
     fn the_payload_is_the_contracts() {
         let bare = TerminalMarker::of_end(&ended(Vec::new())).to_string();
@@ -207,17 +209,17 @@ mod tests {
         );
     }
 
-    /// What is not this payload or of another version is no marker. spec: PF-DUR-06
+    /// Other payloads and other versions are rejected. spec: PF-DUR-06
     #[test]
     fn other_payloads_prove_nothing() {
         let good = TerminalMarker::of_end(&ended(Vec::new())).to_string();
         for (bad, why) in [
-            (String::new(), "no terminal marker"),
-            ("SourceLeftFenced".to_owned(), "no terminal marker"),
-            (good.replace("\"schemaVersion\":1,", ""), "no terminal marker"),
+            (String::new(), "not a terminal marker"),
+            ("SourceLeftFenced".to_owned(), "not a terminal marker"),
+            (good.replace("\"schemaVersion\":1,", ""), "not a terminal marker"),
             (good.replace(":1,", ":2,"), "schemaVersion 2"),
-            (good.replace(RUN, "the-latest"), "no terminal marker"),
-            (good.replace("SourceLeftFenced", "Left"), "no terminal marker"),
+            (good.replace(RUN, "the-latest"), "not a terminal marker"),
+            (good.replace("SourceLeftFenced", "Left"), "not a terminal marker"),
         ] {
             let error = TerminalMarker::parse(&bad).unwrap_err();
             assert!(error.to_string().contains(why), "{bad}: {error}");
@@ -225,7 +227,7 @@ mod tests {
     }
 
     proptest! {
-        /// No value makes the parser fail otherwise than by an error. spec: PF-DUR-06
+        /// The parser never panics. spec: PF-DUR-06
         #[test]
         fn any_value_is_read_or_refused(value in ".{0,80}") {
             let _read = TerminalMarker::parse(&value);

@@ -1,8 +1,8 @@
-//! Names that several programs make or check, so that all of them agree and say the same words.
+//! Names that several components generate or validate, defined once so that they agree.
 
 use crate::{GroupKey, SiteName};
 
-/// The controllers, by the name of their component. The executable and the ServiceAccount of each are called `bloodraven-<name>`.
+/// The component names of the controllers. Each one's executable and ServiceAccount are named `bloodraven-<name>`.
 pub const CONTROLLERS: [&str; 8] = [
     "admission",
     "status-writer",
@@ -14,7 +14,7 @@ pub const CONTROLLERS: [&str; 8] = [
     "publisher",
 ];
 
-/// The name in the certificate by which controllers prove to sidecars who they are.
+/// The name in the certificate with which controllers authenticate to sidecars.
 pub const CONTROLLER_CERTIFICATE: &str = "controller.bloodraven";
 
 /// The name in the certificate of a site's sidecar.
@@ -22,19 +22,19 @@ pub fn sidecar_certificate(group: &GroupKey, site: &SiteName) -> String {
     format!("{site}.{}.{}.sidecar.bloodraven", group.name, group.namespace)
 }
 
-/// Why Kubernetes can have no namespace of this name; nothing when it can.
+/// Why a name is not a valid Kubernetes namespace. `None` if it is valid.
 pub fn namespace_problem(name: &str) -> Option<&'static str> {
     let inner = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     let is_name =
         (1..=63).contains(&name.len()) && name.chars().all(inner) && !name.starts_with('-') && !name.ends_with('-');
-    (!is_name).then_some("a namespace has up to 63 of a-z, 0-9 and -, and no - at either end")
+    (!is_name).then_some("a namespace must consist of up to 63 of a-z, 0-9 and -, and must not start or end with -")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A name is refused exactly when the API server would refuse it.
+    /// A name is rejected exactly when the API server would reject it.
     #[test]
     fn namespaces() {
         for name in ["a", "default", "team-7", &"a".repeat(63)] {

@@ -1,26 +1,26 @@
-//! What a database server says of itself: the evidence that every decision rests on, and what a pre-check asks it.
+//! The state that a MySQL server reports: the evidence for every decision, and the data for the preflight checks.
 
 use crate::ids::ServerUuid;
 
 pub use crate::gtid_mode::{GtidMode, UnknownGtidMode};
 
-/// What a server says of itself, read on one session.
+/// The state of a server, read in one session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerObservation {
     /// `@@server_uuid`.
     pub server_uuid: ServerUuid,
     /// `@@GLOBAL.read_only`.
     pub read_only: bool,
-    /// `@@GLOBAL.super_read_only`. It reads ON from the moment it is asked for, while the writes that it waits for go on and
-    /// `read_only` still reads OFF: only both together are a fence ([`ServerObservation::is_fenced`]).
+    /// `@@GLOBAL.super_read_only`. It reads ON as soon as it is requested, while in-flight writes continue and
+    /// `read_only` still reads OFF. The server is fenced only when both are ON ([`ServerObservation::is_fenced`]).
     pub super_read_only: bool,
     /// `@@GLOBAL.offline_mode`.
     pub offline_mode: bool,
-    /// The session that replaces the server's data by another one's, while there is one: it holds a lock of that name.
+    /// The session that is cloning data into this server, if any. It is identified by the named lock that it holds.
     pub clone_session: Option<u64>,
     /// `@@GLOBAL.gtid_mode`.
     pub gtid_mode: GtidMode,
-    /// `@@GLOBAL.gtid_executed`, as the server writes it.
+    /// `@@GLOBAL.gtid_executed`, as the server returns it.
     pub gtid_executed: String,
     /// Every replication channel, named or not.
     pub channels: Vec<Channel>,
@@ -33,13 +33,13 @@ pub struct Channel {
     pub name: String,
     /// The configured source.
     pub source_host: String,
-    /// Its port.
+    /// The source's port.
     pub source_port: u16,
     /// The source's UUID as the IO thread saw it.
     pub source_uuid: Option<ServerUuid>,
-    /// Whether the IO thread runs and is connected (`Yes`; `Connecting` is not running).
+    /// Whether the IO thread is running and connected (`Yes`, not `Connecting`).
     pub io_running: bool,
-    /// Whether the applier runs.
+    /// Whether the applier is running.
     pub sql_running: bool,
     /// The IO thread's last error.
     pub io_error: Option<String>,
@@ -49,29 +49,30 @@ pub struct Channel {
     pub delay_seconds: u64,
     /// `Retrieved_Gtid_Set`.
     pub retrieved_gtid_set: String,
-    /// How long ago the IO thread last heard of its source, by a heartbeat or a transaction, in milliseconds and by the
-    /// replica's own clock; absent when it never has. The thread's flag says nothing: it reads "running" for as long as
-    /// the network swallows packets (report B36).
+    /// Milliseconds since the IO thread last received a heartbeat or transaction, on the replica's clock. Absent if it
+    /// never has. The thread's state is not enough, because it stays "running" while the network drops packets
+    /// (report B36).
     pub source_heard_milliseconds: Option<u64>,
-    /// The server's own estimate of the lag, in seconds; it says nothing when the IO thread is down.
+    /// The server's own estimate of the lag, in seconds. It is meaningless while the IO thread is down.
     pub seconds_behind_source: Option<u64>,
 }
 
-/// The guard inside a server, which fences it when no live sidecar holds its lock (X-LEASE-03).
+/// The guard: a scheduled event that fences its server when no live sidecar holds the guard's lock (X-LEASE-03).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GuardObservation {
-    /// Whether the event is there and `ENABLED`.
+    /// Whether the event exists and is `ENABLED`.
     pub event_enabled: bool,
     /// `@@GLOBAL.event_scheduler`.
     pub scheduler_on: bool,
     /// Whether a sidecar holds the lock now.
     pub lock_held: bool,
-    /// Whether it has looked lately. On a read-only server it need not: it begins to as soon as the server is opened.
+    /// Whether the guard has run recently. This is not required on a read-only server, where the guard starts as soon
+    /// as the server becomes writable.
     pub watches: bool,
 }
 
 impl GuardObservation {
-    /// What keeps the guard from doing its work; nothing when it is ready.
+    /// Why the guard cannot protect the server. `None` if it is ready.
     pub const fn problem(&self) -> Option<&'static str> {
         if !self.event_enabled {
             Some("the guard's event is not ENABLED on the server")
@@ -80,7 +81,7 @@ impl GuardObservation {
         } else if !self.lock_held {
             Some("no sidecar holds the guard's lock on the server")
         } else if !self.watches {
-            Some("the guard's event has not run lately on the server")
+            Some("the guard's event has not run recently on the server")
         } else {
             None
         }
@@ -88,82 +89,82 @@ impl GuardObservation {
 }
 
 impl ServerObservation {
-    /// Whether the server refuses every write. `read_only` alone does not stop privileged accounts (report B21), and
-    /// `super_read_only` alone is a fence that still waits for a write and may yet be given up (X-FEN-02).
+    /// Whether the server rejects every write. `read_only` alone does not stop privileged accounts (report B21).
+    /// `super_read_only` alone is a pending fence that is waiting for a write and may still time out (X-FEN-02).
     pub const fn is_fenced(&self) -> bool {
         self.read_only && self.super_read_only
     }
 
-    /// Whether an account can write, be it a privileged one or one whose write a fence still waits for.
+    /// Whether any account can write, including a privileged account or a session that a pending fence is waiting for.
     pub const fn is_writable(&self) -> bool {
         !self.is_fenced() && !self.is_shut_for_clone()
     }
 
-    /// Whether the server takes no writes but the copy of another one's data, for which `super_read_only` has to be OFF: no
-    /// application has a session, none could write, and what it holds is thrown away.
+    /// Whether the server is receiving a clone, which requires `super_read_only=OFF`. It does not count as writable: no
+    /// application is connected or could write, and its data is being discarded.
     pub const fn is_shut_for_clone(&self) -> bool {
         self.clone_session.is_some() && self.read_only && self.offline_mode
     }
 
-    /// Whether applications can write: also while a fence waits for what they write, since it may be given up.
+    /// Whether applications can write. This includes a server with a pending fence, because the fence may time out.
     pub const fn serves_writes(&self) -> bool {
         !self.read_only && !self.offline_mode
     }
 }
 
 impl Channel {
-    /// Whether both threads run.
+    /// Whether both replication threads are running.
     pub const fn is_running(&self) -> bool {
         self.io_running && self.sql_running
     }
 }
 
-/// Something that a fence would wait for, or that keeps a server from changing its role in peace (X-PRE-01, reports B16, B24).
+/// A session that would block a fence or interfere with a role change (X-PRE-01, reports B16, B24).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockingSession {
-    /// The connection id.
+    /// The connection ID.
     pub id: u64,
-    /// The account's user.
+    /// The session's user name.
     pub user: String,
-    /// What kind of thing it is.
+    /// The kind of blocker.
     pub kind: BlockerKind,
-    /// Whether `super_read_only=ON` waits for it.
+    /// Whether `super_read_only=ON` waits for this session.
     pub holds_up_fence: bool,
-    /// What it holds or does, for people.
+    /// A human-readable description of the session's lock or activity.
     pub what: String,
-    /// For how long, in seconds.
+    /// The duration of that lock or activity, in seconds.
     pub seconds: u64,
 }
 
-/// What a session blocks with.
+/// The way in which a session blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlockerKind {
     /// A statement that writes.
     Statement,
-    /// A statement that changes the schema: a replica takes about as long for it as the source did.
+    /// A DDL statement. A replica takes about as long to apply it as the source did.
     SchemaChange,
-    /// A commit that waits for a semi-sync acknowledgement: ending its session does not end the wait (report B19).
+    /// A commit that waits for a semi-sync acknowledgement. Killing its session does not end the wait (report B19).
     SemiSyncAck,
-    /// `LOCK TABLES` or a lock like it.
+    /// `LOCK TABLES` or a similar lock.
     TableLock,
-    /// A lock on the whole server, as backups take it.
+    /// A server-wide lock, as backup tools take.
     BackupLock,
 }
 
-/// What the pre-checks want to know of a server (X-PRE-01).
+/// The server state that the preflight checks need (X-PRE-01).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerExamination {
-    /// Sessions that hold locks or write for long.
+    /// Sessions that hold locks or run long write statements.
     pub blockers: Vec<BlockingSession>,
-    /// Whether locks of sessions that do nothing can be seen: the performance schema and its instrument for them are on.
+    /// Whether the locks of idle sessions are visible, which requires the Performance Schema and its lock instrument.
     pub sees_locks: bool,
-    /// Transactions that are open.
+    /// The open transactions.
     pub transactions: Vec<OpenTransaction>,
-    /// XA transactions that are prepared, as the server writes their ids; absent when the account may not list them.
+    /// The IDs of prepared XA transactions, as the server returns them. Absent if the account may not list them.
     pub prepared: Option<Vec<String>>,
-    /// The source's side of semi-sync replication; absent when the plugin is not loaded.
+    /// The source side of semi-synchronous replication. Absent if the plugin is not loaded.
     pub semi_sync: Option<SemiSyncSource>,
-    /// `@@GLOBAL.gtid_purged`, as the server writes it.
+    /// `@@GLOBAL.gtid_purged`, as the server returns it.
     pub gtid_purged: String,
     /// `@@GLOBAL.log_bin`.
     pub log_bin: bool,
@@ -173,83 +174,84 @@ pub struct ServerExamination {
     pub event_scheduler: bool,
     /// The events that the account can see.
     pub events: Vec<ScheduledEvent>,
-    /// `SHOW GRANTS` of the controllers' account, a line each.
+    /// The rows of `SHOW GRANTS` for the controllers' account.
     pub grants: Vec<String>,
-    /// For how long the server runs, in whole seconds.
+    /// The server's uptime, in seconds.
     pub uptime_seconds: u64,
 }
 
-/// A transaction that is open.
+/// An open transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenTransaction {
     /// The session's connection id.
     pub session: u64,
-    /// The account's user.
+    /// The session's user name.
     pub user: String,
-    /// For how long it has been open, in seconds.
+    /// How long the transaction has been open, in seconds.
     pub seconds: u64,
-    /// How many rows it has changed or locked for that.
+    /// The number of rows that the transaction has modified or locked for modification.
     pub rows_modified: u64,
-    /// Whether its session does nothing meanwhile.
+    /// Whether the session is idle.
     pub idle: bool,
 }
 
-/// The source's side of semi-sync replication.
+/// The source side of semi-synchronous replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SemiSyncSource {
-    /// Whether it is switched on.
+    /// Whether it is enabled.
     pub enabled: bool,
-    /// Whether commits wait now: it is on and has not fallen back to asynchronous replication.
+    /// Whether commits currently wait: it is enabled and has not fallen back to asynchronous replication.
     pub active: bool,
-    /// Whether it never falls back, and shows no client a commit before that is acknowledged: what `SemiSync` sets up.
+    /// Whether it is configured as `SemiSync` requires: it never falls back, and no commit is visible before it is
+    /// acknowledged.
     pub lossless: bool,
     /// How many acknowledgements each commit waits for.
     pub wait_for: u64,
-    /// How many replicas are there to acknowledge.
+    /// The number of connected replicas that can acknowledge.
     pub clients: u64,
-    /// How many sessions wait for acknowledgements now.
+    /// The number of sessions that are waiting for acknowledgements.
     pub waiting: u64,
 }
 
-/// The replica's side of semi-sync replication.
+/// The replica side of semi-synchronous replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SemiSyncReplica {
-    /// Whether it is switched on, which counts from the next start of its receiver on.
+    /// Whether it is enabled. The setting takes effect when the receiver next starts.
     pub enabled: bool,
-    /// Whether its receiver acknowledges.
+    /// Whether the receiver sends acknowledgements.
     pub active: bool,
 }
 
-/// Both sides of semi-sync replication on a server; each is absent when its plugin is not loaded.
+/// Both sides of semi-synchronous replication on a server. Each is absent if its plugin is not loaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SemiSync {
-    /// As a source.
+    /// The source side.
     pub source: Option<SemiSyncSource>,
-    /// As a replica.
+    /// The replica side.
     pub replica: Option<SemiSyncReplica>,
 }
 
-/// An event of the event scheduler.
+/// An Event Scheduler event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScheduledEvent {
-    /// Its schema.
+    /// The event's schema.
     pub schema: String,
-    /// Its name.
+    /// The event's name.
     pub name: String,
-    /// Its definer, `user@host`.
+    /// The event's definer, as `user@host`.
     pub definer: String,
-    /// What the scheduler does with it.
+    /// Whether the event runs on this server.
     pub status: EventStatus,
 }
 
-/// What the event scheduler does with an event.
+/// The status of an Event Scheduler event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventStatus {
-    /// It fires here.
+    /// The event runs on this server.
     Enabled,
-    /// An administrator switched it off.
+    /// An administrator disabled the event.
     Disabled,
-    /// It came by replication and fires at the source only.
+    /// The event was replicated, and runs only on the source.
     DisabledOnReplica,
 }
 
@@ -264,8 +266,9 @@ impl ScheduledEvent {
 mod tests {
     use super::*;
 
-    /// X-FEN-02: a server is fenced only when both flags read ON. While `super_read_only=ON` waits for a write the server reads
-    /// `super_read_only` ON and `read_only` OFF; it takes writes, and goes on to when the wait times out.
+    /// X-FEN-02: a server is fenced only when both flags are ON. While `super_read_only=ON` waits for a write,
+    /// `super_read_only` reads ON and `read_only` OFF. The server still accepts writes, and continues to if the wait
+    /// times out.
     #[test]
     fn a_fence_that_waits_is_none() {
         let reads = |read_only, super_read_only| ServerObservation {

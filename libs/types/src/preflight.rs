@@ -1,4 +1,5 @@
-//! What a dry run and the pre-checks of a real run find: `status.plannedFailoverDryRun` (X-DRY-01, X-PRE-01).
+//! The findings of a dry run (`status.plannedFailoverDryRun`) and of a real run's preflight checks
+//! (X-DRY-01, X-PRE-01).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,84 +7,85 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::enums::{Check, Severity};
 use crate::ids::SiteName;
 use crate::time::Timestamp;
-use crate::words::{Check, Severity};
 
-/// The answer to one dry run: every gate was asked live, nothing was claimed and nothing was changed.
+/// The result of a dry run. A dry run performs every check against the live servers, but takes no claim and changes
+/// nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DryRun {
-    /// The annotation's value that this answers, exactly as it was read; of one that is too long for a request, the beginning.
+    /// The annotation value that this result is for, exactly as it was read. A value that is too long is truncated.
     pub request: String,
     /// The site that would become the primary.
     pub target_site: SiteName,
-    /// The site that has the role, when exactly one reads writable.
+    /// The current primary, if exactly one site is writable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_site: Option<SiteName>,
-    /// When the answer was complete.
+    /// When the dry run completed.
     pub time: Timestamp,
-    /// How far behind the target is at most, in milliseconds; absent when it did not hold within `maxLagAtFence` what the
-    /// source had executed.
+    /// An upper bound on the target's replication lag, in milliseconds. Absent if the target did not apply the source's
+    /// transactions within `maxLagAtFence`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target_lag_milliseconds: Option<u64>,
-    /// How many transactions of the source the target had not applied when both were looked at.
+    /// The number of source transactions that the target had not applied when both were probed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_transactions: Option<u64>,
-    /// What was found, what blocks first.
+    /// The findings, with blocking findings first.
     #[serde(default)]
     pub findings: Vec<Finding>,
 }
 
-/// One thing that a pre-check found.
+/// A finding of a preflight check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Finding {
-    /// Which check found it.
+    /// The check that produced the finding.
     pub check: Check,
-    /// Whether it keeps a run from starting.
+    /// Whether the finding prevents a run from starting.
     pub severity: Severity,
-    /// The site concerned.
+    /// The affected site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteName>,
-    /// The connection id of the session concerned.
+    /// The connection ID of the affected session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<u64>,
-    /// That session's account.
+    /// The user name of the affected session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// For how long it has been so, in seconds.
+    /// How long the condition has lasted, in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seconds: Option<u64>,
     /// The code of the site's problem, if the finding is one of `status.sites[].problems`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
-    /// What was found; the same text for as long as it is the same thing.
+    /// A description of the finding. The text does not change while the finding persists.
     pub detail: String,
 }
 
-/// What binaries said of their rights at the API server, each with what it lacks; nothing for one that did not answer.
+/// The RBAC permissions that each controller lacks. `None` for a controller that did not respond.
 pub type Rights = BTreeMap<String, Option<Vec<MissingRight>>>;
 
-/// A right that a binary lacks.
+/// An RBAC permission that a controller lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MissingRight {
-    /// `patch pods`.
+    /// The verb and resource, such as `patch pods`.
     pub right: String,
-    /// Whether a run ends well without it, with a warning.
+    /// Whether a run can succeed without the permission, with a warning.
     pub optional: bool,
 }
 
 impl DryRun {
-    /// Whether a run that is asked for now would start.
+    /// Whether a run requested now would start.
     pub fn would_start(&self) -> bool {
         self.findings.iter().all(|finding| finding.severity != Severity::Blocks)
     }
 }
 
 impl Finding {
-    /// A finding that keeps a run from starting.
+    /// A finding that prevents a run from starting.
     pub fn blocks(check: Check, detail: impl Into<String>) -> Self {
         Self {
             check,
@@ -97,7 +99,7 @@ impl Finding {
         }
     }
 
-    /// A finding that is named and does not keep a run from starting.
+    /// A finding that is reported but does not prevent a run from starting.
     pub fn warns(check: Check, detail: impl Into<String>) -> Self {
         Self {
             severity: Severity::Warns,
@@ -105,7 +107,7 @@ impl Finding {
         }
     }
 
-    /// The same finding at a site.
+    /// Attaches the affected site.
     #[must_use]
     pub fn at(self, site: &SiteName) -> Self {
         Self {
@@ -114,7 +116,7 @@ impl Finding {
         }
     }
 
-    /// The same finding about a session.
+    /// Attaches the affected session.
     #[must_use]
     pub fn of_session(self, session: u64, user: &str, seconds: u64) -> Self {
         Self {
@@ -126,8 +128,8 @@ impl Finding {
     }
 }
 
-/// `BackupLockHeld on "iad": session 12 of backup: FLUSH TABLES WITH READ LOCK`. The text stays the same while the finding
-/// does, so it has no time in it.
+/// `BackupLockHeld on "iad": session 12 of backup: FLUSH TABLES WITH READ LOCK`. The duration is omitted so that the
+/// text stays stable while the finding persists.
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.check)?;

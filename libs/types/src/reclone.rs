@@ -1,5 +1,5 @@
-//! A reclone: the data of one site is thrown away and replaced by a copy of another site's. What asks for it, and what
-//! `status.reclone` keeps of it.
+//! A reclone discards one site's data and replaces it with a clone of another site. This module defines the request and
+//! `status.reclone`.
 
 use std::fmt;
 
@@ -8,40 +8,40 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::annotation::{RequestError, one_shot};
+use crate::enums::ReclonePhase;
 use crate::ids::{ServerUuid, SiteName};
 use crate::time::Timestamp;
-use crate::words::ReclonePhase;
 
-/// The shortest beginning of a site's `divergentGtid` that tells that the administrator has looked at it.
+/// The minimum length of the `divergentGtid` prefix with which an administrator confirms a reclone.
 pub const SHORTEST_PREFIX: usize = 8;
 
-/// The origin of the transaction that a server executes before its data is thrown away. Data and set are not thrown away in one
-/// step: without it a server whose copy was broken off could show all transactions and hold no table. No server has this UUID, and
-/// it sorts behind those that servers have.
+/// The source UUID of a marker transaction that a server executes before its data is discarded. The data and the GTID
+/// set are not discarded atomically. Without the marker, a server whose clone was interrupted could report all
+/// transactions but have no tables. No server has this UUID, and it sorts after real server UUIDs.
 pub const GIVEN_UP: ServerUuid = ServerUuid::new(Uuid::from_u128(0xffff_ffff_b100_4d4a_8e4e_7265_636c_6f6e));
 
-/// One read value of the `reclone-site` annotation.
+/// A parsed value of the `reclone-site` annotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecloneRequest {
     /// The site whose data is replaced.
     pub site: SiteName,
-    /// What says that it is meant.
+    /// The administrator's confirmation.
     pub consent: RecloneConsent,
 }
 
-/// What says that the data of just this site may be thrown away.
+/// Confirms that this particular site's data may be discarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecloneConsent {
-    /// The beginning of the set that it alone holds, as its status shows it.
+    /// A prefix of the site's errant GTID set, as shown in its status.
     GtidPrefix(String),
-    /// The name of the group, for a site that holds nothing of its own.
+    /// The group's name, for a site without errant transactions.
     Group(String),
 }
 
-/// Why a value asks for no reclone.
+/// An invalid reclone request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{problem}; write <site>:gtidPrefix=<the first {SHORTEST_PREFIX} or more characters of the site's divergentGtid>, or \
+    "{problem}; use <site>:gtidPrefix=<the first {SHORTEST_PREFIX} or more characters of the site's divergentGtid>, or \
      <site>:confirm=<name of the group> for a site that has none"
 )]
 pub struct RecloneRequestError {
@@ -54,46 +54,47 @@ pub struct RecloneRequestError {
 pub struct Reclone {
     /// The site whose data is replaced.
     pub site: SiteName,
-    /// Its server.
+    /// The site's `server_uuid`.
     #[serde(rename = "serverUUID")]
     pub server_uuid: ServerUuid,
-    /// How far it has come.
+    /// The current phase.
     pub phase: ReclonePhase,
-    /// The site that the data comes from; absent until one is chosen.
+    /// The site that the data is cloned from. Absent until a donor is chosen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub donor: Option<SiteName>,
-    /// When it was asked for.
+    /// When the reclone was requested.
     pub start_time: Timestamp,
-    /// When it ended.
+    /// When the reclone ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completion_time: Option<Timestamp>,
-    /// How often a copy was begun.
+    /// The number of clone attempts.
     #[serde(default)]
     pub attempts: u32,
-    /// How many transactions the donor had when the latest copy was begun: a site with fewer has no whole copy.
+    /// The number of transactions that the donor had when the latest attempt started. A site with fewer has an
+    /// incomplete clone.
     #[serde(default)]
     pub least_transaction_count: u64,
-    /// What the site alone held, and what is thrown away with it; absent when there was nothing, or when it is too long.
+    /// The errant transactions that the reclone discards. Absent if there were none, or if the GTID set is too long.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub discarded_gtid: Option<String>,
-    /// How many transactions that is.
+    /// The number of discarded transactions.
     #[serde(default)]
     pub discarded_transaction_count: u64,
-    /// For people.
+    /// A human-readable message.
     #[serde(default)]
     pub message: String,
 }
 
 impl RecloneRequest {
-    /// Reads the annotation's value, which follows the grammar of all one-shot actions (PF-REQ-02).
+    /// Parses the annotation's value, which follows the grammar of all one-shot actions (PF-REQ-02).
     ///
     /// # Errors
-    /// When it does not, or when it does not say which site is meant and that it is.
+    /// When the value does not follow the grammar, or lacks the site or the confirmation.
     pub fn parse(value: &str) -> Result<Self, RecloneRequestError> {
         let wrong = |problem: String| RecloneRequestError { problem };
         let (site, pairs) = one_shot(value).map_err(|error| {
             wrong(match error {
-                RequestError::NoSite { value } => format!("{value:?} names no site"),
+                RequestError::NoSite { value } => format!("{value:?} does not name a site"),
                 other @ (RequestError::TooLong
                 | RequestError::Character { .. }
                 | RequestError::Pair { .. }
@@ -106,7 +107,7 @@ impl RecloneRequest {
         let consent = match pairs.as_slice() {
             [("gtidPrefix", prefix)] if prefix.len() < SHORTEST_PREFIX => {
                 return Err(wrong(format!(
-                    "{value:?} has only {} characters of a set",
+                    "{value:?} has only {} characters of the GTID set",
                     prefix.len()
                 )));
             }
@@ -114,7 +115,7 @@ impl RecloneRequest {
             [("confirm", group)] => RecloneConsent::Group((*group).to_owned()),
             [] => {
                 return Err(wrong(format!(
-                    "{value:?} does not say that the site's data may be thrown away"
+                    "{value:?} does not confirm that the site's data may be discarded"
                 )));
             }
             [(key, _)] => return Err(wrong(format!("{value:?} has the unknown key {key:?}"))),
@@ -137,7 +138,7 @@ impl fmt::Display for RecloneRequest {
 mod tests {
     use super::*;
 
-    /// Both forms are read and read back. spec: PF-REQ-02
+    /// Both forms round-trip. spec: PF-REQ-02
     #[test]
     fn requests_are_read() {
         for value in ["pdx:gtidPrefix=3e11fa47-71ca", "pdx:confirm=orders"] {
@@ -145,7 +146,7 @@ mod tests {
         }
     }
 
-    /// Whatever does not name a site and say that its data may go is refused, and the refusal says what to write. spec: PF-REQ-02
+    /// A value without a site and a confirmation is rejected, and the error shows the correct form. spec: PF-REQ-02
     #[test]
     fn anything_else_is_refused() {
         for value in [

@@ -1,92 +1,94 @@
 //! The run record: `status.plannedFailover`, whose fields keep their names, nesting and formats (PF-OBS-06).
 //!
-//! The record is the run. Everything that a restarted process needs is in here or in the annotations beside it.
+//! The record is the run's entire state. Everything that a restarted controller needs is in the record or in the run's
+//! annotations.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::enums::{DeferReason, OnSyncTimeout, Outcome, Phase, Reason, StepState, WaitReason, Warning};
 use crate::fact::NamedSession;
 use crate::group::{FENCE_GRACE, MAX_LAG_AT_FENCE};
 use crate::ids::{Revision, RunId, ServerUuid, SiteName};
 use crate::time::{ConfigDuration, Timestamp};
-use crate::words::{DeferReason, OnSyncTimeout, Outcome, Phase, Reason, StepState, WaitReason, Warning};
 
-/// One planned failover, as it is kept in the status of its group.
+/// A planned failover, as recorded in the group's status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlannedFailover {
-    /// The run's id.
+    /// The run's ID.
     #[serde(rename = "runID")]
     pub run_id: RunId,
-    /// How many durable writes the run has made.
+    /// The number of times that the run has updated this record.
     pub revision: Revision,
-    /// Where the run stands.
+    /// The current phase.
     pub phase: Phase,
     /// The site to promote.
     pub target_site: SiteName,
-    /// The site to take the role from; known from the claim on.
+    /// The primary that the run demotes. Set when the claim is taken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_site: Option<SiteName>,
-    /// The values that bind this run, taken when the request was accepted (PF-SET-02).
+    /// The settings for this run, fixed when the request was accepted (PF-SET-02).
     pub settings: Settings,
-    /// When the request was given its id.
+    /// When the run ID was assigned.
     pub start_time: Timestamp,
     /// When the claim was taken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claim_time: Option<Timestamp>,
-    /// The failover record at the time of the claim; another one later means that authority moved.
+    /// The failover record when the claim was taken. If the record changes later, the run has lost its authority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claim_baseline: Option<ClaimBaseline>,
-    /// The wait before the claim.
+    /// The state of admission, which precedes the claim.
     #[serde(default)]
     pub admission: Admission,
     /// The fence on the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence: Option<Fence>,
-    /// The end of the source's application sessions.
+    /// The drain of application sessions from the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<Drain>,
-    /// The target's catching up.
+    /// The wait for the target to catch up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag_wait: Option<LagWait>,
-    /// The cache's part.
+    /// The cache failover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dragonfly: Option<DragonflyRun>,
     /// The target's promotion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promotion: Option<Promotion>,
-    /// The publication in DNS.
+    /// The update of the DNS record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns: Option<DnsPublication>,
-    /// The way back.
+    /// The rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Rollback>,
     /// How the run ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<RunResult>,
-    /// One sentence for people.
+    /// A human-readable message.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
-/// The values that bind a run.
+/// The settings of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Settings {
-    /// How long the target may take to apply the fenced set, 1s to 1h.
+    /// The timeout for the target to apply the fenced source's GTID set, 1s to 1h.
     pub max_lag_wait: ConfigDuration,
-    /// How long ending the source's application sessions may take, 1s to 10m.
+    /// The timeout for killing application sessions on the source, 1s to 10m.
     pub drain_timeout: ConfigDuration,
-    /// How far behind the target may be for the source to be fenced; left out when it is the default (PF-OBS-06).
+    /// The maximum replication lag of the target at which the source is fenced. Omitted when it is the default
+    /// (PF-OBS-06).
     #[serde(default = "max_lag_at_fence", skip_serializing_if = "is_max_lag_at_fence")]
     pub max_lag_at_fence: ConfigDuration,
-    /// How long a fence waits for the sessions that hold it up; left out when it is the default (PF-OBS-06).
+    /// How long the fence waits for blocking sessions before it kills them. Omitted when it is the default (PF-OBS-06).
     #[serde(default = "fence_grace", skip_serializing_if = "is_fence_grace")]
     pub fence_grace: ConfigDuration,
-    /// Whether the run waits for nothing that the fence ends after that; left out when it does (PF-OBS-06).
+    /// Whether the run starts despite blocking sessions, which the fence then kills. Omitted when false (PF-OBS-06).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub end_blockers: bool,
-    /// The cache's settings; absent when the group had no cache at acceptance.
+    /// The cache settings. Absent if the group had no cache when the request was accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dragonfly: Option<DragonflySettings>,
 }
@@ -107,51 +109,51 @@ pub(crate) fn is_fence_grace(span: &ConfigDuration) -> bool {
     *span == FENCE_GRACE
 }
 
-/// The cache's settings of a run.
+/// The cache settings of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DragonflySettings {
-    /// How long the target cache may take to reach the source's offset, 1s to 10m.
+    /// The timeout for the target cache to reach the source cache's replication offset, 1s to 10m.
     pub max_sync_wait: ConfigDuration,
-    /// What to do when it does not.
+    /// What to do when the target cache does not catch up in time.
     pub on_sync_timeout: OnSyncTimeout,
 }
 
-/// The failover record that stood when the claim was taken.
+/// The failover record that was current when the claim was taken.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClaimBaseline {
     /// When that failover was confirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<Timestamp>,
-    /// The site it promoted.
+    /// The site that the failover promoted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<SiteName>,
 }
 
-/// The wait before the claim.
+/// The state of admission, which precedes the claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Admission {
-    /// When an ungranted request ends.
+    /// When the request times out if the claim has not been granted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_time: Option<Timestamp>,
-    /// When validation first accepted the request; the annotation is removed from then on (PF-REQ-10).
+    /// When the request first passed validation. From then on, the request annotation is removed (PF-REQ-10).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub validation_time: Option<Timestamp>,
     /// Why the claim is not granted yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_reason: Option<WaitReason>,
-    /// What exactly is waited for.
+    /// Details of the wait reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_detail: Option<String>,
     /// Why the request is deferred.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defer_reason: Option<DeferReason>,
-    /// When a deferred request is tried again.
+    /// When a deferred request is retried.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_time: Option<Timestamp>,
-    /// Why the run leaves the cache where it is, as found before the fence.
+    /// Why the run does not fail over the cache, as determined before the fence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache_skip_reason: Option<String>,
 }
@@ -160,76 +162,76 @@ pub struct Admission {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Fence {
-    /// `Intended` before anything is sent, `Applied` once it is proven.
+    /// `Intended` before any statement is sent, `Applied` once the fence is verified.
     pub state: StepState,
-    /// When the intent was made; the fence's deadline counts from here.
+    /// When the intent was recorded. The fence's deadline is measured from this time.
     pub intent_time: Timestamp,
-    /// The server that is fenced.
+    /// The `server_uuid` of the fenced server.
     #[serde(rename = "sourceServerUUID")]
     pub source_server_uuid: ServerUuid,
-    /// When the fence was proven.
+    /// When the fence was verified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apply_time: Option<Timestamp>,
-    /// The fenced set: what the source had executed when it was proven read-only. Kept as the server wrote it, so that
-    /// a set that cannot be parsed is seen as such (`InvalidGTID`). An empty set is valid (PF-FEN-04).
+    /// The fenced set: the source's `gtid_executed` once it was verified read-only. It is stored as the server returned
+    /// it, so that an unparsable set is reported as `InvalidGTID`. An empty set is valid (PF-FEN-04).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gtid_set: Option<String>,
-    /// Warnings of the probes around the fence; the promotion's record takes them over.
+    /// Warnings from the probes around the fence. They are copied to `promotion.warnings`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
-    /// Sessions that held the fence up past its grace and were ended for it (X-FEN-01).
+    /// Sessions that were killed because they blocked the fence for longer than `fenceGrace` (X-FEN-01).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ended_sessions: Vec<NamedSession>,
 }
 
-/// The end of the source's application sessions.
+/// The drain of application sessions from the source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Drain {
-    /// When it began; its timeout counts from here.
+    /// When the drain started. `drainTimeout` is measured from this time.
     pub start_time: Timestamp,
-    /// When it was over.
+    /// When the drain ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completion_time: Option<Timestamp>,
-    /// How many sessions were left; absent when that could not be read (PF-DRN-02).
+    /// The number of sessions that remained. Absent if they could not be counted (PF-DRN-02).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remaining_connections: Option<u32>,
 }
 
-/// The target's catching up.
+/// The wait for the target to catch up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LagWait {
-    /// When it began; its timeout counts from here.
+    /// When the wait started. `maxLagWait` is measured from this time.
     pub start_time: Timestamp,
-    /// When the target held the fenced set.
+    /// When the target had applied the fenced set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub catch_up_time: Option<Timestamp>,
 }
 
-/// The cache's part of a run.
+/// The cache failover.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DragonflyRun {
-    /// When the wait for the offset began.
+    /// When the wait for the target cache started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync_wait_start_time: Option<Timestamp>,
-    /// Whether the source's offset could be read.
+    /// Whether the source cache's replication offset could be read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_offset_state: Option<OffsetState>,
-    /// The source's offset.
+    /// The source cache's replication offset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_offset: Option<u64>,
     /// Whole seconds spent waiting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync_wait_seconds: Option<u64>,
-    /// The takeover.
+    /// The takeover by the target cache.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takeover: Option<Takeover>,
-    /// What became of the sessions. Absent when the cache stayed where it was, with its data.
+    /// Whether the cached sessions were preserved. Absent if the cache did not fail over and kept its data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sessions: Option<Sessions>,
-    /// Why the cache did not move.
+    /// Why the cache did not fail over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
 }
@@ -237,18 +239,18 @@ pub struct DragonflyRun {
 /// Whether the source cache's offset could be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum OffsetState {
-    /// It was read.
+    /// The offset was read.
     Captured,
-    /// It could not be read (PF-DFY-02).
+    /// The offset could not be read (PF-DFY-02).
     Unavailable,
 }
 
-/// What became of the cache's sessions.
+/// Whether the cached sessions survived the failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Sessions {
-    /// The target cache took over with everything.
+    /// The target cache took over with all data.
     Preserved,
-    /// It did not, and no master with all sessions was seen.
+    /// The target cache did not take over with all data, and no master with all sessions was found.
     Lost,
 }
 
@@ -258,12 +260,12 @@ pub enum Sessions {
 pub struct Takeover {
     /// `Intended`, then `Succeeded` or `Failed`.
     pub state: StepState,
-    /// When the intent was made; the phase's deadline counts from here.
+    /// When the intent was recorded. The phase's deadline is measured from this time.
     pub intent_time: Timestamp,
-    /// When it was over.
+    /// When the takeover ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completion_time: Option<Timestamp>,
-    /// The command that the engine knows.
+    /// The takeover command, which depends on the cache engine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub method: Option<TakeoverMethod>,
     /// The target's offset when the takeover was confirmed.
@@ -284,14 +286,14 @@ pub enum TakeoverMethod {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Promotion {
-    /// `Intended` before anything is sent, `Confirmed` once live reads prove it.
+    /// `Intended` before any statement is sent, `Confirmed` once the promotion is verified on the server.
     pub state: StepState,
-    /// When the intent was made.
+    /// When the intent was recorded.
     pub intent_time: Timestamp,
-    /// The server that is promoted.
+    /// The `server_uuid` of the promoted server.
     #[serde(rename = "targetServerUUID")]
     pub target_server_uuid: ServerUuid,
-    /// When it was confirmed.
+    /// When the promotion was confirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirmation_time: Option<Timestamp>,
     /// The run's warnings, kept here so that the status writer has them for the terminal record.
@@ -299,42 +301,42 @@ pub struct Promotion {
     pub warnings: Vec<Warning>,
 }
 
-/// The publication in DNS.
+/// The update of the DNS record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DnsPublication {
     /// `Applied` or `Failed`.
     pub state: StepState,
-    /// When it was tried.
+    /// When the update was attempted.
     pub attempt_time: Timestamp,
-    /// What went wrong.
+    /// The last error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
 }
 
-/// The way back.
+/// The rollback.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Rollback {
-    /// Why the run goes back.
+    /// The reason for the rollback.
     pub reason: Reason,
-    /// When it was decided; the rollback's deadline counts from here.
+    /// When the rollback was decided. Its deadline is measured from this time.
     pub intent_time: Timestamp,
-    /// Why, for people.
+    /// A human-readable explanation.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub detail: String,
-    /// What was found on the target and done there; absent until the promoter has been there.
+    /// The target's state after the rollback. Absent until the promoter has restored the target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<RollbackTarget>,
 }
 
-/// The target after a rollback has been there.
+/// The target's state after a rollback.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RollbackTarget {
-    /// Whether it reads `super_read_only=ON`.
+    /// Whether the target has `super_read_only=ON`.
     pub super_read_only: bool,
-    /// Whether its channel runs.
+    /// Whether replication is running on the target.
     pub replicating: bool,
 }
 
@@ -342,14 +344,14 @@ pub struct RollbackTarget {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RunResult {
-    /// What the group was left in.
+    /// The state in which the run left the group.
     pub outcome: Outcome,
-    /// Why; absent for `Succeeded`.
+    /// The reason for the outcome. Absent for `Succeeded`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
-    /// When.
+    /// When the run ended.
     pub completion_time: Timestamp,
-    /// What qualifies it.
+    /// Warnings attached to the outcome.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
 }

@@ -1,13 +1,13 @@
-//! The oldest servers that Bloodraven works with. This is the only place that says so.
+//! The minimum supported server versions. They are defined only here.
 
 use std::fmt;
 
-/// MySQL, or Percona Server of the same number: the first one that has `SHOW REPLICA STATUS`, `CHANGE REPLICATION SOURCE TO`,
-/// `log_replica_updates` and the semi-sync plugins of today's names.
+/// MySQL or Percona Server. This is the first version with `SHOW REPLICA STATUS`, `CHANGE REPLICATION SOURCE TO`,
+/// `log_replica_updates` and the current names of the semi-sync plugins.
 pub const MYSQL: Version = Version(8, 0, 26);
 /// NATS.
 pub const NATS: Version = Version(2, 10, 0);
-/// Kubernetes. Earlier API servers work, but do not know the validation rules of the custom resource.
+/// Kubernetes. Older API servers work, but ignore the CRD's validation rules.
 pub const KUBERNETES: Version = Version(1, 25, 0);
 
 /// A server's version: major, minor, patch.
@@ -15,7 +15,8 @@ pub const KUBERNETES: Version = Version(1, 25, 0);
 pub struct Version(pub u32, pub u32, pub u32);
 
 impl Version {
-    /// Reads the numbers that a server's own text begins with, such as `8.0.36-28`, `v1.31.2+k3s1` or `1.24+`. What is left out is 0.
+    /// Parses the leading numbers of a version string, such as `8.0.36-28`, `v1.31.2+k3s1` or `1.24+`. Missing
+    /// components are 0.
     pub fn read(text: &str) -> Option<Self> {
         let text = text.trim();
         let text = text.strip_prefix('v').unwrap_or(text);
@@ -38,7 +39,7 @@ impl fmt::Display for Version {
 mod tests {
     use super::*;
 
-    /// Versions are read out of what servers say of themselves, and compared by their numbers.
+    /// Versions are parsed from the strings that servers report, and compare numerically.
     #[test]
     fn versions_are_read_as_servers_write_them() {
         for (text, version) in [

@@ -1,4 +1,4 @@
-//! Which run, and which state of it, a message speaks of.
+//! Identifies the run, and the revision of its record, that a message refers to.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,24 +6,24 @@ use serde::{Deserialize, Serialize};
 use crate::group::Group;
 use crate::ids::{Epoch, GroupKey, ObjectUid, Revision, RunId};
 
-/// Which run, and which state of it, a message speaks of. It is checked before anything else.
+/// Identifies the run, and the revision of its record, that a message refers to. Receivers check this first.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RunRef {
     /// The group.
     pub group: GroupKey,
-    /// Which object of that name.
+    /// The group's UID.
     pub uid: ObjectUid,
     /// The run.
     pub run_id: RunId,
-    /// The revision of the record that the message was derived from or answers.
+    /// The revision of the record that the message was derived from or responds to.
     pub revision: Revision,
     /// The claim's epoch at that revision.
     pub epoch: Epoch,
 }
 
 impl RunRef {
-    /// The latest planned run of a group, as this read of it shows it.
+    /// The group's latest planned failover.
     pub fn of(group: &Group) -> Option<Self> {
         let run = group.run()?;
         Some(Self {
@@ -35,7 +35,7 @@ impl RunRef {
         })
     }
 
-    /// The latest emergency of a group, as this read of it shows it. Its epoch is the one that it took itself.
+    /// The group's latest emergency failover. The epoch is that of the run's own claim.
     pub fn of_emergency(group: &Group) -> Option<Self> {
         let emergency = group.status.emergency.as_ref()?;
         Some(Self {

@@ -1,38 +1,38 @@
-//! The sections of the runbook: an administrator who is told of a state is led to what to do about it.
+//! Runbook sections, so that a message about a problem can link to its procedure.
 
-use crate::words::EventReason;
+use crate::enums::EventReason;
 
 /// A section of `k8s/runbook.md`. There is one for each alert, under the alert's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Section {
-    /// No site takes writes.
+    /// No site is writable.
     GroupWithoutWriter,
-    /// Two sites take writes.
+    /// Two sites are writable.
     GroupWithTwoWriters,
-    /// A planned failover has left something to a human.
+    /// A planned failover needs manual intervention.
     FailoverNeedsHuman,
-    /// A hold keeps all automation from acting.
+    /// An automation hold is in effect.
     AutomationHeld,
-    /// A run does not come to its end.
+    /// A failover is stuck.
     FailoverStuck,
-    /// The primary was lost and another site has its role.
+    /// The primary was lost and another site was promoted.
     FailedOver,
     /// A site's replication has stopped with an error.
     ReplicaStopped,
-    /// A site lacks transactions that no other site can send it any more.
+    /// A site lacks transactions that all other sites have purged.
     SiteNeedsReclone,
-    /// A site holds transactions that the primary does not have.
+    /// A site has errant transactions.
     SiteHasParted,
-    /// A sidecar is down, or lacks something.
+    /// A sidecar is down, or reports a missing prerequisite.
     SidecarNotReady,
-    /// A certificate of the sidecars ends.
+    /// A sidecar certificate is about to expire.
     CertificateEnds,
-    /// No replica of a program acts.
+    /// A controller has no leader.
     WithoutLeader,
 }
 
 impl Section {
-    /// All of them.
+    /// Every section.
     pub const ALL: [Self; 12] = [
         Self::GroupWithoutWriter,
         Self::GroupWithTwoWriters,
@@ -48,7 +48,7 @@ impl Section {
         Self::WithoutLeader,
     ];
 
-    /// Where it is, as the alerts have it.
+    /// The link to the section, as used in the alerts.
     pub const fn link(self) -> &'static str {
         match self {
             Self::GroupWithoutWriter => "k8s/runbook.md#mysqlgroupwithoutwriter",
@@ -66,7 +66,7 @@ impl Section {
         }
     }
 
-    /// The section about the state that a warning Event tells of; nothing where no alert stands for that state.
+    /// The section for a warning Event. `None` if no alert covers the state that the Event reports.
     pub const fn of_event(reason: EventReason) -> Option<Self> {
         match reason {
             EventReason::EmergencyFailoverWaiting | EventReason::NoPrimaryDetected | EventReason::TotalLossDetected => {
@@ -128,7 +128,7 @@ impl Section {
 mod tests {
     use super::*;
 
-    /// Each link leads to a heading that the runbook has, and only warnings have one.
+    /// Each link points to a runbook heading, and only warning Events have a link.
     #[test]
     fn links_lead_to_headings() {
         let runbook = include_str!("../../../k8s/runbook.md");

@@ -1,21 +1,21 @@
-//! The application's events of the event scheduler: which fire, and where.
+//! The application's Event Scheduler events: which are enabled, and on which site.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::SiteName;
 
-/// `status.eventSchedule`: the events that were last seen to fire. A replica does not know which of its events an administrator
-/// has switched off at the primary, so what is handed over when the role moves is told by this.
+/// `status.eventSchedule`: the events that were last seen enabled. A replica does not know which events an
+/// administrator disabled on the primary, so this list determines which events are enabled after a failover.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EventSchedule {
-    /// The primary that they fire at.
+    /// The primary on which the events run.
     pub site: SiteName,
-    /// Their names, `schema.event`.
+    /// The enabled events, as `schema.event`.
     #[serde(default)]
     pub enabled: Vec<String>,
-    /// Events that fired at the former primary and do not here, with the reason.
+    /// Events that were enabled on the former primary but are disabled on this one, each with the reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disabled: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! Time on the record: whole seconds in RFC 3339, and durations as Kubernetes writes them (`5m0s`).
+//! Time formats in the status: RFC 3339 with whole seconds, and durations as Kubernetes writes them (`5m0s`).
 
 use std::borrow::Cow;
 use std::fmt;
@@ -8,16 +8,16 @@ use std::time::Duration;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// A moment on the wall clock, kept to the microsecond and written to the record in whole seconds, as
-/// Kubernetes' own `metav1.Time` is. Only ever compared with moments of the same record.
+/// A wall-clock time with microsecond precision, serialised in whole seconds like Kubernetes' `metav1.Time`. It is
+/// compared only with times from the same record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(jiff::Timestamp);
 
-/// A span of time in the notation of Go and Kubernetes: `250ms`, `30s`, `5m0s`, `1h30m`.
+/// A duration in Go and Kubernetes notation: `250ms`, `30s`, `5m0s`, `1h30m`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigDuration(Duration);
 
-/// Why a text is no moment.
+/// An error parsing a [`Timestamp`].
 #[derive(Debug, thiserror::Error)]
 #[error("{text:?} is not an RFC 3339 time (like 2026-04-20T14:32:00Z)")]
 pub struct ParseTimestampError {
@@ -26,7 +26,7 @@ pub struct ParseTimestampError {
     source: jiff::Error,
 }
 
-/// Why a text is no span of time.
+/// An error parsing a [`ConfigDuration`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a duration (like 30s, 5m or 1h30m): {problem}")]
 pub struct ParseDurationError {
@@ -39,37 +39,37 @@ pub struct ParseDurationError {
 pub type ParseSpanError = ParseDurationError;
 
 impl Timestamp {
-    /// Wraps a moment.
+    /// Wraps a jiff timestamp.
     pub const fn new(moment: jiff::Timestamp) -> Self {
         Self(moment)
     }
 
-    /// The Unix epoch moved by whole seconds; saturates at the ends of the calendar.
+    /// Converts a Unix time in seconds. A value out of range becomes the maximum timestamp.
     pub fn from_unix_seconds(seconds: i64) -> Self {
         Self(jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX))
     }
 
-    /// The moment as jiff knows it.
+    /// The underlying jiff timestamp.
     pub const fn inner(self) -> jiff::Timestamp {
         self.0
     }
 
-    /// The same moment without its fraction of a second: what the record will say when it is read again.
+    /// The time truncated to whole seconds, which is how it reads back from the status.
     pub fn whole_seconds(self) -> Self {
         Self::from_unix_seconds(self.0.as_second())
     }
 
-    /// How long after `earlier` this is; zero when it is not.
+    /// The time elapsed since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::try_from(self.0.duration_since(earlier.0)).unwrap_or(Duration::ZERO)
     }
 
-    /// The moment `span` later; saturates at the end of the calendar.
+    /// The time `span` later, saturating at the maximum timestamp.
     pub fn after(self, span: Duration) -> Self {
         self.0.checked_add(span).map_or(Self(jiff::Timestamp::MAX), Self)
     }
 
-    /// RFC 3339 with milliseconds: for messages and logs, where the second is too coarse.
+    /// RFC 3339 with milliseconds, for messages and logs, where seconds are too coarse.
     pub fn to_precise_string(self) -> String {
         format!("{:.3}", self.0)
     }
@@ -79,10 +79,10 @@ impl Timestamp {
         self.0.strftime("%Y%m%dT%H%M%SZ").to_string()
     }
 
-    /// Reads the compact form `20260420T143200Z`.
+    /// Parses the compact form `20260420T143200Z`.
     ///
     /// # Errors
-    /// When the text has another form.
+    /// When the text has a different format.
     pub fn from_compact_str(text: &str) -> Result<Self, ParseTimestampError> {
         let failed = |source| ParseTimestampError {
             text: text.to_owned(),
@@ -234,7 +234,7 @@ fn split_number(text: &str) -> Option<(&str, &str)> {
 }
 
 fn split_unit(text: &str) -> Option<(u128, &str)> {
-    // "ms" stands before "m" so that the longer unit is tried first.
+    // "ms" precedes "m" so that the longer unit is tried first.
     const UNITS: [(&str, u128); 7] = [
         ("ns", 1),
         ("us", 1_000),
@@ -307,7 +307,7 @@ mod tests {
         assert_eq!(ConfigDuration::new(Duration::from_millis(1500)).to_string(), "1.5s");
     }
 
-    /// A duration that is malformed is refused with the text that was given.
+    /// A malformed duration is rejected with an error that quotes it.
     #[test]
     fn malformed_durations_are_refused() {
         for text in ["", "5", "s", "-5s", "5x", "5s5", "1..5s", "99999999999999999999h"] {
@@ -316,7 +316,7 @@ mod tests {
         }
     }
 
-    /// The annotation's compact time reads back as the moment it was made from. spec: PF-DUR-03
+    /// The compact time format of annotations round-trips. spec: PF-DUR-03
     #[test]
     fn compact_times_read_back() {
         let moment: Timestamp = "2026-04-20T14:32:09Z".parse().unwrap();
@@ -326,7 +326,7 @@ mod tests {
     }
 
     proptest! {
-        /// Every duration reads back as itself.
+        /// Every duration round-trips.
         #[test]
         fn durations_read_back(seconds in 0_u64..10_000_000, nanos in 0_u32..1_000_000_000) {
             let span = ConfigDuration::new(Duration::new(seconds, nanos - nanos % 1000));

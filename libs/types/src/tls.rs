@@ -1,26 +1,26 @@
-//! How a connection to a MySQL server is protected.
+//! TLS settings for connections to MySQL servers.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// How much is asked of the server, in rising order. The names are those of the MySQL client's `--ssl-mode`.
+/// The TLS mode, from least to most strict. The names match the MySQL client's `--ssl-mode`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TlsMode {
-    /// Plain text. A password still travels encrypted, by the server's RSA key.
+    /// No TLS. The password is still encrypted with the server's RSA key.
     #[default]
     Disabled,
-    /// Encrypted, the server's certificate is not looked at.
+    /// TLS without verification of the server's certificate.
     Required,
-    /// Encrypted, the certificate must be signed by a trusted authority. Whose it is does not matter.
+    /// TLS with a certificate signed by a trusted CA. The host name is not checked.
     VerifyCa,
-    /// As `verify-ca`, and the certificate must name the host.
+    /// Like `verify-ca`, and the certificate must also match the host name.
     VerifyIdentity,
 }
 
 impl TlsMode {
-    /// The spelling on every interface.
+    /// The value used in configuration and messages.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Disabled => "disabled",
@@ -30,7 +30,7 @@ impl TlsMode {
         }
     }
 
-    /// Whether the server's certificate is looked at, which takes an authority to trust.
+    /// Whether the server's certificate is verified, which requires a trusted CA.
     pub const fn verifies(self) -> bool {
         match self {
             Self::Disabled | Self::Required => false,
@@ -45,23 +45,23 @@ impl fmt::Display for TlsMode {
     }
 }
 
-/// How a replica's connection to its source is protected. The files are on the replica's host.
+/// The TLS settings of a replica's connection to its source. The files are on the replica's host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChannelTls {
-    /// What is asked of the source.
+    /// The TLS mode.
     pub mode: TlsMode,
-    /// The file or folder of authorities (PEM) that the source's certificate is checked by.
+    /// The file or directory of CA certificates (PEM) that verify the source's certificate.
     pub authority: Option<String>,
-    /// What the replica shows to an account that requires it (`REQUIRE X509`).
+    /// The client certificate, for an account that requires one (`REQUIRE X509`).
     pub certificate: Option<ChannelCertificate>,
 }
 
-/// A replica's own certificate.
+/// A replica's client certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChannelCertificate {
-    /// The file of the certificate (PEM).
+    /// The path of the certificate (PEM).
     pub file: String,
-    /// The file of its key (PEM).
+    /// The path of the private key (PEM).
     pub key: String,
 }
 

@@ -6,7 +6,7 @@ use bloodraven_types::cache::CacheSiteStatus;
 use super::columns::table;
 use super::words::or_nothing;
 
-/// The table of the caches; empty for a group without them.
+/// Renders the cache table. Empty if the group has no cache.
 pub(super) fn caches(group: &Group) -> String {
     if !group.spec.dragonfly.as_ref().is_some_and(|cache| cache.enabled) {
         return String::new();
@@ -34,9 +34,7 @@ fn row(site: &CacheSiteStatus) -> Vec<String> {
     } else {
         site.link_status.as_deref()
     };
-    let stale = site
-        .stale_reason
-        .map(|reason| format!("its data is not current ({reason:?})"));
+    let stale = site.stale_reason.map(|reason| format!("data is stale ({reason:?})"));
     vec![
         site.name.clone(),
         site.role.as_str().to_owned(),
@@ -45,4 +43,11 @@ fn row(site: &CacheSiteStatus) -> Vec<String> {
         or_nothing(site.source_host.as_ref()),
         or_nothing(site.message.clone().or(stale)),
     ]
+}
+
+/// Why the cache did not move with this run, if it did not.
+pub(crate) fn cache_problem(run: &bloodraven_types::PlannedFailover) -> Option<String> {
+    let reason = run.dragonfly.as_ref()?.reason?;
+    let cause = run.admission.cache_skip_reason.as_deref().unwrap_or(reason.as_str());
+    Some(format!("the cache was not moved: {cause}"))
 }

@@ -1,6 +1,6 @@
-//! Columns as kubectl prints them: left-aligned, three blanks apart, nothing after the last.
+//! Table layout in the style of kubectl: left-aligned, three spaces between columns, no trailing spaces.
 
-/// Blanks between two columns.
+/// Spaces between two columns.
 const GAP: usize = 3;
 
 /// Prints rows so that each column is as wide as its widest cell.
@@ -32,7 +32,7 @@ pub(crate) fn table(heading: &[&str], rows: impl IntoIterator<Item = Vec<String>
     columns(&all)
 }
 
-/// `Name: value` lines with the values under one another.
+/// Renders `Name: value` lines with aligned values.
 pub(crate) fn fields(indent: usize, rows: impl IntoIterator<Item = (&'static str, String)>) -> String {
     let rows: Vec<(String, String)> = rows
         .into_iter()

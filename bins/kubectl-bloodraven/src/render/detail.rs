@@ -1,10 +1,10 @@
-//! One group in detail: where the primary is, every site, the latest run.
+//! The detailed view of one group: its primary, its sites and its latest run.
 
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::{Group, Timestamp};
 
-use super::caches::caches;
+use super::caches::{cache_problem, caches};
 use super::columns::{fields, table};
 use super::emergency::emergency;
 use super::recovery::recovery;
@@ -13,7 +13,7 @@ use super::words::{NOTHING, ago, length, list, or_nothing};
 use super::{Columns, Seen, held};
 use crate::ending::Ending;
 
-/// The whole text of `status <group>`.
+/// Renders the output of `status <group>`.
 pub(crate) fn detail(seen: &Seen, columns: Columns, now: Timestamp) -> String {
     let group = &seen.group;
     let mut text = header(group, now);
@@ -28,7 +28,7 @@ pub(crate) fn detail(seen: &Seen, columns: Columns, now: Timestamp) -> String {
     }
     text.push_str(&emergency(group, now));
     if group.status.legacy_run.is_some() {
-        text.push_str("\nPlanned failover: the stored block was written by something else and cannot be read\n");
+        text.push_str("\nPlanned failover: the stored record was not written by this version and cannot be parsed\n");
     }
     if let Some(hold) = &group.status.planned_failover_hold {
         text.push_str("\nAutomation is held\n");
@@ -38,9 +38,9 @@ pub(crate) fn detail(seen: &Seen, columns: Columns, now: Timestamp) -> String {
                 ("Run", hold.run_id.to_string()),
                 ("Reason", hold.reason.to_string()),
                 ("Since", format!("{} ({})", hold.hold_time, ago(hold.hold_time, now))),
-                ("Sites to look at", list(&hold.ambiguous_sites)),
+                ("Sites to check", list(&hold.ambiguous_sites)),
                 (
-                    "To end it",
+                    "To acknowledge",
                     format!("kubectl bloodraven ack-planned-failover-hold {}", group.key.name),
                 ),
             ],
@@ -90,7 +90,7 @@ fn sites(group: &Group, columns: Columns, now: Timestamp) -> String {
     )
 }
 
-/// What the table does not show of a site that replicates, and that matters in its next failover.
+/// Renders site problems that the table does not show but that affect the next failover.
 fn unready_sites(group: &Group) -> String {
     let mut text = String::new();
     for site in &group.status.sites {
@@ -173,6 +173,7 @@ fn run_block(group: &Group, run: &PlannedFailover, now: Timestamp) -> String {
     if !run.message.is_empty() {
         rows.push(("Message", run.message.clone()));
     }
+    rows.extend(cache_problem(run).map(|problem| ("Cache", problem)));
     let mut text = format!("Planned failover\n{}", fields(2, rows));
     if let Some(ending) = ending.filter(|ending| ending.by_marker) {
         text.push_str(&format!("  Ended by terminal marker: {ending}\n"));
@@ -182,7 +183,7 @@ fn run_block(group: &Group, run: &PlannedFailover, now: Timestamp) -> String {
     text
 }
 
-/// Why a run has not begun yet.
+/// The rows that show why a run has not started.
 fn waiting(run: &PlannedFailover, now: Timestamp) -> Vec<(&'static str, String)> {
     let admission = &run.admission;
     let mut rows = Vec::new();
@@ -195,12 +196,12 @@ fn waiting(run: &PlannedFailover, now: Timestamp) -> Vec<(&'static str, String)>
             .as_ref()
             .map(|detail| format!(" ({detail})"))
             .unwrap_or_default();
-        rows.push(("Waits for", format!("{reason}{detail}")));
+        rows.push(("Waiting", format!("{reason}{detail}")));
     }
     if let Some(reason) = admission.defer_reason {
         let retry = admission
             .retry_time
-            .map(|time| format!(", tried again in {}", length(now.whole_seconds(), time)));
+            .map(|time| format!(", next attempt in {}", length(now.whole_seconds(), time)));
         rows.push(("Deferred", format!("{reason}{}", retry.unwrap_or_default())));
     }
     rows

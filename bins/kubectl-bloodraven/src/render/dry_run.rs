@@ -1,4 +1,4 @@
-//! The answer to a dry run as a table: what blocks first, by site and session.
+//! Renders the result of a dry run as a table, with blockers first.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use bloodraven_types::preflight::{DryRun, Finding};
 use super::columns::{fields, table};
 use super::words::{duration_text, or_nothing};
 
-/// The whole text.
+/// Renders the output of `promote --dry-run`.
 pub(crate) fn dry_run(answer: &DryRun) -> String {
     let source = or_nothing(answer.source_site.as_ref());
     let lag = answer
@@ -16,28 +16,28 @@ pub(crate) fn dry_run(answer: &DryRun) -> String {
     let blocking = answer
         .findings
         .iter()
-        .filter(|finding| finding.severity == bloodraven_types::words::Severity::Blocks)
+        .filter(|finding| finding.severity == bloodraven_types::enums::Severity::Blocks)
         .count();
     let verdict = match blocking {
-        0 => "a run would start".to_owned(),
-        1 => "a run would not start: 1 thing blocks it".to_owned(),
-        many => format!("a run would not start: {many} things block it"),
+        0 => "ready to fail over".to_owned(),
+        1 => "blocked by 1 problem".to_owned(),
+        many => format!("blocked by {many} problems"),
     };
     let mut text = fields(
         0,
         [
             ("From, to", format!("{source} ─► {}", answer.target_site)),
-            ("Target's lag", or_nothing(lag)),
-            ("Asked at", answer.time.to_string()),
+            ("Target lag", or_nothing(lag)),
+            ("Checked at", answer.time.to_string()),
             ("Verdict", verdict),
         ],
     );
     if answer.findings.is_empty() {
-        text.push_str("\nNothing was found.\n");
+        text.push_str("\nNo problems found.\n");
         return text;
     }
     text.push('\n');
-    let heading = ["SEVERITY", "CHECK", "SITE", "SESSION", "USER", "FOR", "WHAT"];
+    let heading = ["SEVERITY", "CHECK", "SITE", "SESSION", "USER", "DURATION", "DETAIL"];
     text.push_str(&table(&heading, answer.findings.iter().map(row)));
     text
 }
@@ -63,7 +63,7 @@ fn row(finding: &Finding) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use bloodraven_types::words::Check;
+    use bloodraven_types::enums::Check;
 
     use super::*;
 
@@ -79,7 +79,7 @@ mod tests {
         }
     }
 
-    /// What blocks stands first, by session and lock; nothing found reads as such. spec: X-DRY-01
+    /// Blockers are listed first, with their session and lock. A result without findings says so. spec: X-DRY-01
     #[test]
     fn a_dry_run_is_a_table() {
         let findings = vec![

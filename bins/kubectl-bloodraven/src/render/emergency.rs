@@ -1,4 +1,4 @@
-//! The latest emergency failover: what was lost, which site takes over, and what it waits for.
+//! Renders the latest emergency failover: its cause, its target and the reason it is waiting.
 
 use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::{EmergencyFailover, Group, Timestamp};
@@ -6,7 +6,7 @@ use bloodraven_types::{EmergencyFailover, Group, Timestamp};
 use super::columns::fields;
 use super::words::{ago, length, or_nothing};
 
-/// Its block; nothing when there was none.
+/// Renders the emergency failover block. Empty if there has been none.
 pub(crate) fn emergency(group: &Group, now: Timestamp) -> String {
     let Some(run) = group.status.emergency.as_deref() else {
         return String::new();
@@ -65,10 +65,10 @@ fn waiting(run: &EmergencyFailover, now: Timestamp) -> Option<(&'static str, Str
     let since = run.wait_time.map(|since| format!(", since {}", ago(since, now)));
     let detail = run.wait_detail.as_ref().map(|detail| format!(" ({detail})"));
     let text = format!("{reason}{}{}", detail.unwrap_or_default(), since.unwrap_or_default());
-    Some(("Waits for", text))
+    Some(("Waiting", text))
 }
 
-/// Why a site was passed over.
+/// The row that shows why a site was not promoted.
 fn candidate(site: &CandidateStatus) -> Option<(&'static str, String)> {
     let reason = site.reason?;
     let detail = site.detail.as_ref().map(|detail| format!(": {detail}"));

@@ -1,8 +1,8 @@
-//! What `doctor` and `prepare` found, the worst first, each with what mends it.
+//! Renders the findings of `doctor` and `prepare`, most severe first, each with its fix.
 
-use bloodraven_setup::{Finding, Severity};
+use bloodraven_prerequisites::{Finding, Severity};
 
-/// The whole text.
+/// Renders the findings and a summary line.
 pub(crate) fn findings(found: &[Finding]) -> String {
     let mut text = String::new();
     for finding in found {
@@ -16,7 +16,7 @@ pub(crate) fn findings(found: &[Finding]) -> String {
             finding.detail
         ));
         if let Some(mend) = &finding.mend {
-            text.push_str(&format!("         mend: {mend}\n"));
+            text.push_str(&format!("         fix: {mend}\n"));
         }
     }
     let count = |severity| found.iter().filter(|finding| finding.severity == severity).count();

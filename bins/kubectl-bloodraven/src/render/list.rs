@@ -1,6 +1,6 @@
 //! The list of groups.
 
-use bloodraven_types::words::SiteState;
+use bloodraven_types::enums::SiteState;
 use bloodraven_types::{Group, Timestamp};
 
 use super::columns::table;
@@ -8,7 +8,7 @@ use super::words::{NOTHING, age, ago, or_nothing};
 use super::{Columns, Seen, held};
 use crate::ending::Ending;
 
-/// `NAME ACTIVE PHASE OUTCOME SITES AGE`, one line a group. SITES is how many answer, of how many.
+/// Renders `NAME ACTIVE PHASE OUTCOME SITES AGE` for each group. `SITES` is reachable sites out of all sites.
 pub(crate) fn list(groups: &[Seen], columns: Columns, now: Timestamp) -> String {
     let mut heading = vec!["NAME", "ACTIVE", "PHASE", "OUTCOME", "SITES", "AGE"];
     if columns.namespace {
@@ -32,7 +32,7 @@ fn row(seen: &Seen, columns: Columns, now: Timestamp) -> Vec<String> {
         or_nothing(group.status.active_site.as_ref()),
         format!("{}{}", phase(group), held(group)),
         outcome,
-        format!("{}/{}", answering(group), group.spec.sites.len()),
+        format!("{}/{}", count_reachable_sites(group), group.spec.sites.len()),
         or_nothing(seen.created.map(|created| age(created, now))),
     ]);
     if columns.wide {
@@ -46,7 +46,7 @@ fn row(seen: &Seen, columns: Columns, now: Timestamp) -> Vec<String> {
     cells
 }
 
-/// The phase of the latest run; a block that an older release wrote is called unreadable.
+/// The phase of the latest run, or `unreadable` for a record that an older release wrote.
 fn phase(group: &Group) -> String {
     match (group.run(), &group.status.legacy_run) {
         (Some(run), _) => run.phase.to_string(),
@@ -55,8 +55,8 @@ fn phase(group: &Group) -> String {
     }
 }
 
-fn answering(group: &Group) -> usize {
-    let answers = |state: SiteState| match state {
+fn count_reachable_sites(group: &Group) -> usize {
+    let is_reachable = |state: SiteState| match state {
         SiteState::Writable | SiteState::ReadOnly | SiteState::Saturated => true,
         SiteState::Unknown | SiteState::Unreachable => false,
     };
@@ -65,6 +65,6 @@ fn answering(group: &Group) -> usize {
         .status
         .sites
         .iter()
-        .filter(|site| in_spec(&site.name) && answers(site.state))
+        .filter(|site| in_spec(&site.name) && is_reachable(site.state))
         .count()
 }

@@ -1,4 +1,4 @@
-//! What is printed, as pure functions of the group and the time.
+//! Output formatting, as pure functions of the group and the current time.
 
 mod caches;
 pub(crate) mod columns;
@@ -18,6 +18,7 @@ pub(crate) mod words;
 
 use bloodraven_types::{Group, Timestamp};
 
+pub(crate) use caches::cache_problem;
 pub(crate) use detail::detail;
 pub(crate) use dry_run::dry_run;
 pub(crate) use explain::explain;
@@ -27,25 +28,25 @@ pub(crate) use story::{runs, story};
 
 use crate::hold::held_run;
 
-/// A group as one answer of the API server shows it.
+/// A group as returned by one API server response.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
     /// The group.
     pub(crate) group: Group,
-    /// When the object was made.
+    /// The object's creation time.
     pub(crate) created: Option<Timestamp>,
 }
 
-/// Which columns there are.
+/// Selects the optional columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Columns {
-    /// The further ones too.
+    /// Whether to add the columns of `-o wide`.
     pub(crate) wide: bool,
-    /// The namespace first.
+    /// Whether to add the namespace as the first column.
     pub(crate) namespace: bool,
 }
 
-/// The mark of a group whose automation is held.
+/// The `+held` suffix if the group has an automation hold, or an empty string.
 fn held(group: &Group) -> &'static str {
     let condition = || {
         group

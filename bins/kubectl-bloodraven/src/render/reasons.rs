@@ -1,349 +1,376 @@
-//! What each reason and each phase means in words, and what to do about it.
+//! The meaning of each reason and phase, and the recommended action.
 
-use bloodraven_types::words::{DeferReason, EmergencyPhase, EmergencyWaitReason, Phase, Reason, WaitReason};
+use bloodraven_types::enums::{DeferReason, EmergencyPhase, EmergencyWaitReason, Phase, Reason, WaitReason};
 
-/// What a reason means and what to do next.
+/// The meaning of a reason or phase, and the next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Explanation {
-    /// What it means.
+    /// The cause, printed as `Why`.
     pub(crate) why: &'static str,
-    /// What to do.
+    /// The recommended action, printed as `Next`.
     pub(crate) next: &'static str,
 }
 
-const fn says(why: &'static str, next: &'static str) -> Explanation {
+const fn explanation(why: &'static str, next: &'static str) -> Explanation {
     Explanation { why, next }
 }
 
-/// What a request waits for in admission.
-pub(crate) const fn of_wait(reason: WaitReason) -> Explanation {
+/// Explains why a request is waiting in admission.
+pub(crate) const fn explain_wait(reason: WaitReason) -> Explanation {
     match reason {
-        WaitReason::ManagerAbsent => says(
-            "no topology manager answers for the group",
-            "start bloodraven-topology-manager, and see that it reaches the bus",
+        WaitReason::ManagerAbsent => explanation(
+            "no topology manager is responding for this group",
+            "start bloodraven-topology-manager and check that it can reach the bus",
         ),
-        WaitReason::ManagerNotReady => says(
-            "the topology manager has not looked at every site yet",
-            "wait a few seconds; then read its log",
+        WaitReason::ManagerNotReady => explanation(
+            "the topology manager has not probed every site yet",
+            "wait a few seconds; if this persists, check the topology manager's log",
         ),
-        WaitReason::ExecutorAbsent => says(
-            "a binary that the run needs gives no sign of life, so its source would be fenced for nothing",
-            "the detail names it: start it, and see that it reaches the bus",
+        WaitReason::ExecutorAbsent => explanation(
+            "a controller that the run needs is not responding, so the run could not complete after fencing the source",
+            "start the controller named under Detail and check that it can reach the bus",
         ),
-        WaitReason::ManagerRetiring => says("the topology manager is being replaced", "wait: its successor answers"),
-        WaitReason::PredecessorBusy => says(
-            "a replaced topology manager still changes the sites",
-            "wait until its step has ended",
+        WaitReason::ManagerRetiring => explanation(
+            "the topology manager is being replaced",
+            "wait for the new one to start",
         ),
-        WaitReason::AuthorityUnsettled => says(
-            "no unique writable primary is settled: a failover is in flight, or no site or more than one takes writes",
-            "kubectl bloodraven status shows each site; exactly one PrimaryCandidate must be writable",
+        WaitReason::PredecessorBusy => explanation(
+            "the previous topology manager is still changing the sites",
+            "wait for its current step to complete",
         ),
-        WaitReason::PeerUnreadable => says(
-            "a site that must answer read-only does not answer, so that it may be writable",
-            "bring the site back; a planned failover never goes on without it",
+        WaitReason::AuthorityUnsettled => explanation(
+            "there is no single writable primary: a failover is in progress, or zero or several sites accept writes",
+            "check the sites with kubectl bloodraven status; exactly one PrimaryCandidate must be writable",
         ),
-        WaitReason::TargetNotReady => says(
-            "the target is no healthy replica of the source, or its sidecar is not ready",
-            "mend what the detail names: its sidecar has to run, and its replication to follow the source without an error or a SOURCE_DELAY",
+        WaitReason::PeerUnreadable => explanation(
+            "a site that must be confirmed read-only is unreachable and might be writable",
+            "bring the site back online; a planned failover cannot proceed without it",
         ),
-        WaitReason::TargetLagging => says(
-            "the target has not applied yet what the source has executed, which the write outage would last",
-            "wait until it has caught up, or allow a longer outage by spec.plannedFailover.maxLagAtFence",
+        WaitReason::TargetNotReady => explanation(
+            "the target is not a healthy replica of the source, or its sidecar is not ready",
+            "fix the problem under Detail; the target needs a running sidecar and must replicate from the source \
+             without errors or SOURCE_DELAY",
         ),
-        WaitReason::FenceWouldBlock => says(
-            "something holds locks or writes for so long that a fence would wait for it",
-            "end or await the named sessions, backups and XA transactions; --dry-run lists them, and promote --end-blockers leaves what \
-             holds the fence up to the fence",
+        WaitReason::TargetLagging => explanation(
+            "the target is lagging behind the source; writes would be down until it caught up",
+            "wait for it to catch up, or raise spec.plannedFailover.maxLagAtFence to allow a longer write outage",
         ),
-        WaitReason::PreflightFailed => says(
-            "a pre-check of the servers or of their accounts fails",
-            "mend what the detail names; --dry-run lists everything at once",
+        WaitReason::FenceWouldBlock => explanation(
+            "long-running locks or writes would block the fence",
+            "kill or wait for the listed sessions, backups and XA transactions (--dry-run lists them), or use promote \
+             --end-blockers to let the fence kill its blockers",
         ),
-        WaitReason::PromotionInFlight => says("an emergency failover changes the sites", "wait for its end"),
-        WaitReason::UpdateInFlight => says("an ordered update holds the sites", "wait for its end"),
-        WaitReason::RestoreInFlight => says("a restore holds the sites", "wait for its end"),
-        WaitReason::BootstrapInFlight => says("a bootstrap holds the sites", "wait for its end"),
-        WaitReason::RecoveryInFlight => says(
+        WaitReason::PreflightFailed => explanation(
+            "a preflight check of the servers or their accounts failed",
+            "fix the problem under Detail; --dry-run lists all problems",
+        ),
+        WaitReason::PromotionInFlight => explanation("an emergency failover is in progress", "wait for it to complete"),
+        WaitReason::UpdateInFlight => explanation("an ordered update is in progress", "wait for it to complete"),
+        WaitReason::RestoreInFlight => explanation("a restore is in progress", "wait for it to complete"),
+        WaitReason::BootstrapInFlight => explanation("a bootstrap is in progress", "wait for it to complete"),
+        WaitReason::RecoveryInFlight => explanation(
             "a recovery or convergence step is running on the sites",
-            "wait: each such step is bounded",
+            "wait; each step has a timeout",
         ),
-        WaitReason::KeyringRotation => says("a keyring rotation of the target is being admitted", "wait for its end"),
-        WaitReason::DragonflyUpgradeInFlight => says("a cache upgrade is in flight", "wait for its end"),
-        WaitReason::ClaimHeld => says(
+        WaitReason::KeyringRotation => explanation(
+            "a keyring rotation of the target is being admitted",
+            "wait for it to complete",
+        ),
+        WaitReason::DragonflyUpgradeInFlight => {
+            explanation("a cache upgrade is in progress", "wait for it to complete")
+        }
+        WaitReason::ClaimHeld => explanation(
             "another run holds the claim",
-            "wait for its end; kubectl bloodraven status names it",
+            "wait for that run to complete; kubectl bloodraven status shows it",
         ),
-        WaitReason::StatusUnsettled => says(
-            "whether a status write committed is not known yet",
-            "wait: it is settled by itself",
-        ),
-    }
-}
-
-/// Why a request is deferred.
-pub(crate) const fn of_deferral(reason: DeferReason) -> Explanation {
-    match reason {
-        DeferReason::CooldownActive => says(
-            "a failover was recorded within spec.failoverCooldown",
-            "wait: it is tried again by itself; remove the annotation to cancel it",
-        ),
-        DeferReason::DeploymentHold => says(
-            "a deployment holds the group",
-            "wait until it is over, or end the hold as its owner; remove the annotation to cancel the request",
+        WaitReason::StatusUnsettled => explanation(
+            "the result of a status write is not known yet",
+            "wait; this resolves automatically",
         ),
     }
 }
 
-/// Why a request was refused, or how a run ended.
-pub(crate) const fn of_reason(reason: Reason) -> Explanation {
+/// Explains why a request is deferred.
+pub(crate) const fn explain_deferral(reason: DeferReason) -> Explanation {
     match reason {
-        Reason::InvalidAnnotation => says(
-            "the annotation's value cannot be read",
-            "write <site>[:maxLagWait=<duration>][:expect=<site>]",
+        DeferReason::CooldownActive => explanation(
+            "the last failover was less than spec.failoverCooldown ago",
+            "wait for the automatic retry, or remove the annotation to cancel the request",
         ),
-        Reason::UnknownSite => says("the site is not in spec.sites", "name one of spec.sites"),
-        Reason::TargetNotPromotable => says("only PrimaryCandidate sites are promoted", "name a PrimaryCandidate"),
-        Reason::AlreadyActive => says("the target has the role already", "nothing is to be done"),
-        Reason::TargetUnhealthy => says(
-            "the target is no healthy read-only replica, or its cache cannot take over",
-            "repair what the message names, or reclone the target, then ask again",
+        DeferReason::DeploymentHold => explanation(
+            "a deployment hold is in effect",
+            "wait for the deployment to complete, or release the hold as its owner; remove the annotation to cancel \
+             the request",
         ),
-        Reason::KeyringRotation => says("the target is in a keyring rotation", "ask again after its end"),
-        Reason::CooldownActive => says(
-            "a failover was recorded within spec.failoverCooldown",
-            "ask again after it, or set onCooldown: Defer",
+    }
+}
+
+/// Explains why a request was refused or a run failed.
+pub(crate) const fn explain_reason(reason: Reason) -> Explanation {
+    match reason {
+        Reason::InvalidAnnotation => explanation(
+            "the annotation value cannot be parsed",
+            "use the format <site>[:maxLagWait=<duration>][:expect=<site>]",
         ),
-        Reason::ConcurrentOperation => says(
-            "an ordered update, a restore or a deployment hold owns the sites",
-            "ask again after its end",
+        Reason::UnknownSite => explanation("the site is not in spec.sites", "choose a site from spec.sites"),
+        Reason::TargetNotPromotable => explanation(
+            "only PrimaryCandidate sites can be promoted",
+            "choose a PrimaryCandidate",
         ),
-        Reason::InvalidFailoverState => says(
-            "the durable failover record cannot be read",
-            "mend status.lastFailover or its annotations",
+        Reason::AlreadyActive => explanation("the target is already the primary", "no action needed"),
+        Reason::TargetUnhealthy => explanation(
+            "the target is not a healthy read-only replica, or its cache cannot take over",
+            "fix the problem in the message or reclone the target, then retry",
         ),
-        Reason::Canceled => says(
-            "the request was withdrawn while it waited",
-            "annotate again if it is still wanted",
+        Reason::KeyringRotation => explanation("the target's keyring is being rotated", "retry after the rotation"),
+        Reason::CooldownActive => explanation(
+            "the last failover was less than spec.failoverCooldown ago",
+            "retry after the cooldown, or set onCooldown: Defer",
         ),
-        Reason::UnexpectedActiveSite => says(
-            "the active site is another one than expect= names",
-            "look at the group, then ask again with the site that is active",
+        Reason::ConcurrentOperation => explanation(
+            "an ordered update, a restore or a deployment hold is in progress",
+            "retry after it completes",
         ),
-        Reason::DivergentTarget => says(
-            "the target holds transactions that the source does not",
-            "reclone the target, or bring those transactions to the primary",
+        Reason::InvalidFailoverState => explanation(
+            "the stored record of the last failover cannot be parsed",
+            "fix status.lastFailover or its annotations",
         ),
-        Reason::ManualRecoveryPending => says("an automation hold stands", "resolve and acknowledge it first"),
-        Reason::AdmissionTimeout => says(
+        Reason::Canceled => explanation(
+            "the request was canceled while it was waiting",
+            "request the failover again if you still need it",
+        ),
+        Reason::UnexpectedActiveSite => explanation(
+            "the active site does not match expect=",
+            "check the group's status, then retry with the current active site",
+        ),
+        Reason::DivergentTarget => explanation(
+            "the target has errant transactions that the source does not have",
+            "reclone the target, or apply those transactions on the primary",
+        ),
+        Reason::ManualRecoveryPending => explanation(
+            "an automation hold is in effect",
+            "repair the sites and acknowledge the hold first",
+        ),
+        Reason::AdmissionTimeout => explanation(
             "the claim was not granted within two minutes",
-            "mend the last wait reason, then ask again",
+            "fix the cause of the last wait reason, then retry",
         ),
-        Reason::AuthorityChanged => says(
-            "authority over the source moved while the run was going on",
-            "see which site is writable, then ask again",
+        Reason::AuthorityChanged => explanation(
+            "control of the source changed during the run",
+            "check which site is writable, then retry",
         ),
-        Reason::LegacyRunRefused => says(
-            "the status holds a block that this version did not write",
-            "see which site is writable, remove the block, then ask again",
+        Reason::LegacyRunRefused => explanation(
+            "the status contains a run record that this version did not write",
+            "check which site is writable, remove the record from the status, then retry",
         ),
-        Reason::FenceFailed => says(
-            "the source could not be fenced and proven so within 30 seconds",
-            "the detail names what was in the way; --dry-run lists it beforehand",
+        Reason::FenceFailed => explanation(
+            "the source could not be fenced and confirmed read-only within 30 seconds",
+            "see Detail for the blocker; --dry-run lists blockers in advance",
         ),
-        Reason::SourceLost => says(
-            "the source did not answer for ten seconds",
-            "emergency failover decides; look at the source",
+        Reason::SourceLost => explanation(
+            "the source did not respond for ten seconds",
+            "check the source; emergency failover handles a lost primary",
         ),
-        Reason::SourceUnfenced => says(
-            "the source's fence disappeared before the promotion, as after a restart",
-            "look at the source, then ask again",
+        Reason::SourceUnfenced => explanation(
+            "the source lost its fence before the promotion, for example in a restart",
+            "check the source, then retry",
         ),
-        Reason::TargetLost => says(
-            "the target did not answer for ten seconds",
-            "look at the target, then ask again",
+        Reason::TargetLost => explanation(
+            "the target did not respond for ten seconds",
+            "check the target, then retry",
         ),
-        Reason::ForeignWritable => says(
-            "another site answered writable",
-            "find out who opened it; fence it before anything else",
+        Reason::ForeignWritable => explanation(
+            "another site was found writable",
+            "fence that site first, then find out who made it writable",
         ),
-        Reason::PeerUnreadable => says(
-            "a site that must answer read-only did not answer at the gate",
-            "bring it back, then ask again",
+        Reason::PeerUnreadable => explanation(
+            "a site that must be confirmed read-only did not respond at the promotion gate",
+            "bring the site back online, then retry",
         ),
-        Reason::LagTimeout => says(
-            "the target did not apply the fenced set within maxLagWait",
-            "see why it lags or whether its applier stopped, then ask again",
+        Reason::LagTimeout => explanation(
+            "the target did not catch up with the fenced source within maxLagWait",
+            "check why the target is lagging and whether its applier has stopped, then retry",
         ),
-        Reason::InvalidGTID => says(
-            "a GTID set cannot be parsed",
-            "report it with the set; nothing can be compared with it",
+        Reason::InvalidGTID => explanation(
+            "a GTID set cannot be parsed, so the sites cannot be compared",
+            "report a bug and include the GTID set",
         ),
-        Reason::DragonflySyncTimeout => says(
+        Reason::DragonflySyncTimeout => explanation(
             "the target cache did not reach the source cache's offset in time",
-            "look at the caches, or let the run proceed without them by onSyncTimeout",
+            "check the caches, or set onSyncTimeout to proceed without them",
         ),
-        Reason::DragonflyPromotionFailed => says("the cache's takeover was not confirmed", "look at the caches' roles"),
-        Reason::TargetChanged => says(
-            "the target is not the server, or not in the state, that the run recorded",
-            "see who replaced or changed it, then ask again",
+        Reason::DragonflyPromotionFailed => {
+            explanation("the cache takeover was not confirmed", "check the role of each cache")
+        }
+        Reason::TargetChanged => explanation(
+            "the target's identity or state differs from the one that the run recorded",
+            "find out who replaced or changed the target, then retry",
         ),
-        Reason::PromotionAborted => says(
-            "the promotion's statements kept failing before anything was written",
-            "read the detail, then ask again",
+        Reason::PromotionAborted => explanation(
+            "the promotion statements failed repeatedly before changing anything",
+            "fix the error under Detail, then retry",
         ),
-        Reason::PromotionUnconfirmed => says(
-            "a write may have been sent and the promotion could not be confirmed",
-            "see whether the target is writable",
+        Reason::PromotionUnconfirmed => explanation(
+            "the promotion may have taken effect but could not be confirmed",
+            "check whether the target is writable",
         ),
-        Reason::ManagerUnavailable => says(
-            "no topology manager ran for five minutes",
-            "start it; then see which site is writable",
+        Reason::ManagerUnavailable => explanation(
+            "no topology manager was running for five minutes",
+            "start the topology manager, then check which site is writable",
         ),
-        Reason::StatusStalled => says(
+        Reason::StatusStalled => explanation(
             "status writes failed for two minutes",
-            "mend the rights or the webhook that refuses them",
+            "fix the RBAC permissions or the webhook that rejects the writes",
         ),
-        Reason::ExecuteFailed => says(
-            "the promotion was carried out and failed in a way that the run cannot explain",
-            "compare the sites' sets by hand",
+        Reason::ExecuteFailed => explanation(
+            "the promotion was executed and failed for an unknown reason",
+            "compare the GTID sets of the sites manually",
         ),
-        Reason::InternalError => says(
-            "the run's own records contradict each other",
-            "report it with the object",
+        Reason::InternalError => explanation(
+            "the run's records are inconsistent",
+            "report a bug and include the group object",
         ),
     }
 }
 
-/// What a run that goes on does.
-pub(crate) const fn of_phase(phase: Phase) -> Explanation {
+/// Explains the current phase of a planned failover.
+pub(crate) const fn explain_phase(phase: Phase) -> Explanation {
     match phase {
-        Phase::Admitting => says(
-            "the claim's probes are under way",
-            "wait: a grant takes milliseconds, a refusal two minutes at most",
+        Phase::Admitting => explanation(
+            "the admission checks are running",
+            "wait; admission takes milliseconds, or is refused within two minutes",
         ),
-        Phase::Deferred => says("the request waits", "wait: it is tried again by itself"),
-        Phase::Fencing => says("the source is being made read-only", "wait: 30 seconds at most"),
-        Phase::Draining => says(
-            "the source's application sessions are being ended",
-            "wait: drainTimeout at most",
+        Phase::Deferred => explanation("the request is deferred", "wait for the automatic retry"),
+        Phase::Fencing => explanation("the source is being made read-only", "wait up to 30 seconds"),
+        Phase::Draining => explanation(
+            "application sessions on the source are being killed",
+            "wait up to drainTimeout",
         ),
-        Phase::WaitingForLag => says(
-            "the target applies what the source had executed",
-            "wait: maxLagWait at most",
+        Phase::WaitingForLag => explanation("the target is catching up with the source", "wait up to maxLagWait"),
+        Phase::WaitingForDragonflySync => explanation("the target cache is catching up", "wait up to maxSyncWait"),
+        Phase::PromotingDragonfly => explanation("the target cache is taking over", "wait; the takeover has a timeout"),
+        Phase::Promoting => explanation(
+            "the target is being rechecked and made writable",
+            "wait up to two minutes",
         ),
-        Phase::WaitingForDragonflySync => says("the target cache catches up", "wait: maxSyncWait at most"),
-        Phase::PromotingDragonfly => says("the target cache takes over", "wait: its takeover is bounded"),
-        Phase::Promoting => says(
-            "the target is checked once more and opened",
-            "wait: two minutes at most",
+        Phase::Publishing => explanation(
+            "the target is the primary; labels, DNS and the status are being updated",
+            "no action needed",
         ),
-        Phase::Publishing => says("the role has moved; labels, DNS and the record follow", "nothing"),
-        Phase::RollingBack => says(
-            "the run goes back: the source is made writable again",
-            "wait: 30 seconds at most",
+        Phase::RollingBack => explanation(
+            "the run is rolling back and making the source writable again",
+            "wait up to 30 seconds",
         ),
-        Phase::Succeeded | Phase::Failed => says("the run has ended", "nothing"),
+        Phase::Succeeded | Phase::Failed => explanation("the run has finished", "no action needed"),
     }
 }
 
-/// What stands in an emergency's way.
-pub(crate) const fn of_emergency_wait(reason: EmergencyWaitReason) -> Explanation {
+/// Explains why an emergency failover is waiting.
+pub(crate) const fn explain_emergency_wait(reason: EmergencyWaitReason) -> Explanation {
     match reason {
-        EmergencyWaitReason::AutomationHeld => says(
-            "the primary is lost and a hold keeps automation from replacing it",
-            "resolve the sites and acknowledge the hold: the emergency goes on at once",
+        EmergencyWaitReason::AutomationHeld => explanation(
+            "the primary is lost, and an automation hold prevents the failover",
+            "repair the sites and acknowledge the hold; the failover then resumes immediately",
         ),
-        EmergencyWaitReason::PlannedFailoverInProgress => says(
-            "a planned failover holds the sites and ends first",
-            "wait: its phases are bounded",
+        EmergencyWaitReason::PlannedFailoverInProgress => explanation(
+            "a planned failover is in progress and must finish first",
+            "wait; each of its phases has a timeout",
         ),
-        EmergencyWaitReason::ClaimHeld => says(
-            "another actor holds the sites",
-            "wait for its end; kubectl bloodraven release ends a claim whose owner is gone",
+        EmergencyWaitReason::ClaimHeld => explanation(
+            "another operation holds the claim",
+            "wait for it to complete; if its owner is gone, use kubectl bloodraven release",
         ),
-        EmergencyWaitReason::CooldownActive => says(
-            "a failover was recorded within spec.failoverCooldown, and the old primary is not proven stopped",
-            "wait, or bring the primary back",
+        EmergencyWaitReason::CooldownActive => explanation(
+            "the last failover was less than spec.failoverCooldown ago, and the old primary is not confirmed stopped",
+            "wait for the cooldown, or bring the primary back online",
         ),
-        EmergencyWaitReason::InvalidFailoverState => says(
-            "the durable failover record cannot be read",
-            "mend status.lastFailover or its annotations",
+        EmergencyWaitReason::InvalidFailoverState => explanation(
+            "the stored record of the last failover cannot be parsed",
+            "fix status.lastFailover or its annotations",
         ),
-        EmergencyWaitReason::LeaseUnreachable => says(
+        EmergencyWaitReason::LeaseUnreachable => explanation(
             "the old primary's write lease cannot be read or revoked",
-            "see that the API server answers and that the rights on leases are there",
+            "check that the API server is reachable and that the controllers have RBAC permissions on Leases",
         ),
-        EmergencyWaitReason::LeaseNotEnded => says(
-            "the old primary may take writes until its lease has ended",
-            "wait: spec.sidecar.leaseTimeout at most",
+        EmergencyWaitReason::LeaseNotEnded => explanation(
+            "the old primary may accept writes until its lease expires",
+            "wait up to spec.sidecar.leaseTimeout",
         ),
-        EmergencyWaitReason::NoCandidate => says(
-            "no PrimaryCandidate can be promoted; the detail says why of each",
-            "bring one of them back",
+        EmergencyWaitReason::NoCandidate => explanation(
+            "no PrimaryCandidate can be promoted; Detail gives the reason for each",
+            "repair one of the candidates",
         ),
-        EmergencyWaitReason::ConsentMissing => says(
-            "a candidate's sidecar has not consented, so that the old primary may still count on its promise",
-            "start the sidecar beside that candidate's mysqld, and see that its endpoint is reached",
+        EmergencyWaitReason::ConsentMissing => explanation(
+            "a candidate's sidecar has not consented, so the old primary may still rely on that sidecar's promise",
+            "start the sidecar next to that candidate's mysqld and check that its endpoint is reachable",
         ),
-        EmergencyWaitReason::IncomparableCandidates => says(
+        EmergencyWaitReason::IncomparableCandidates => explanation(
             "every candidate lacks transactions or may have incomplete data, so any choice may lose writes",
-            "bring the former primary back, or choose the site whose data is to stay",
+            "bring the former primary back online, or choose the site whose data to keep",
         ),
-        EmergencyWaitReason::SiteWritable => says(
-            "a site takes writes, and no second one is opened beside it",
-            "see whether it is the primary that you want; fence it otherwise",
+        EmergencyWaitReason::SiteWritable => explanation(
+            "a site is writable, so promoting another would cause a split brain",
+            "check whether that site should be the primary; if not, fence it",
         ),
-        EmergencyWaitReason::RelayNotApplied => says(
+        EmergencyWaitReason::RelayNotApplied => explanation(
             "the best candidate has received transactions that it cannot apply; they would be lost",
-            "mend its applier by what the detail says, or accept the loss by choosing another site",
+            "fix the applier error under Detail, or accept the loss by choosing another site",
         ),
-        EmergencyWaitReason::AckersSilent => says(
+        EmergencyWaitReason::AckersSilent => explanation(
             "too few acknowledging sites are available: acknowledged writes may be missing, or a new primary could not commit",
-            "bring one of the named sites back, or run the command under Detail",
+            "bring one of the listed sites back online, or run the command under Detail",
         ),
-        EmergencyWaitReason::InvalidGTID => says(
-            "a candidate's GTID set cannot be parsed, so that it is not known what it has",
-            "report it with the set",
+        EmergencyWaitReason::InvalidGTID => explanation(
+            "a candidate's GTID set cannot be parsed, so its transactions are unknown",
+            "report a bug and include the GTID set",
         ),
-        EmergencyWaitReason::TargetChanged => says(
-            "the chosen site is not what it was when it was chosen",
-            "wait: the sites are looked at again",
+        EmergencyWaitReason::TargetChanged => explanation(
+            "the chosen site has changed since it was chosen",
+            "wait; the sites are probed again",
         ),
-        EmergencyWaitReason::TargetUnreachable => says(
-            "the chosen site does not answer any more",
-            "wait: the sites are looked at again",
+        EmergencyWaitReason::TargetUnreachable => explanation(
+            "the chosen site has stopped responding",
+            "wait; the sites are probed again",
         ),
-        EmergencyWaitReason::LeaseNotGranted => says(
-            "the write lease could not be given to the chosen site",
-            "wait: it is tried again; see that the API server takes writes",
+        EmergencyWaitReason::LeaseNotGranted => explanation(
+            "the write lease could not be granted to the chosen site",
+            "wait for the automatic retry; check that the API server accepts writes",
         ),
-        EmergencyWaitReason::PromotionUnconfirmed => says(
-            "the chosen site was opened or not: its answer is missing",
-            "wait: it is asked again; no other site is promoted meanwhile",
+        EmergencyWaitReason::PromotionUnconfirmed => explanation(
+            "the chosen site did not confirm its promotion and may or may not be writable",
+            "wait for the automatic retry; no other site is promoted in the meantime",
         ),
     }
 }
 
-/// What an emergency that nothing stands in the way of does.
-pub(crate) const fn of_emergency_phase(phase: EmergencyPhase) -> Explanation {
+/// Explains the current phase of an emergency failover that is not blocked.
+pub(crate) const fn explain_emergency_phase(phase: EmergencyPhase) -> Explanation {
     match phase {
-        EmergencyPhase::Detected => says("the primary is lost", "wait: the sites are about to be claimed"),
-        EmergencyPhase::Revoking => says(
+        EmergencyPhase::Detected => explanation("the primary is lost", "wait; the claim is about to be acquired"),
+        EmergencyPhase::Revoking => explanation(
             "the old primary's write lease is being revoked",
-            "wait: it takes milliseconds",
+            "wait; this takes milliseconds",
         ),
-        EmergencyPhase::WaitingForLease => says(
-            "nothing proves yet that the old primary has stopped",
-            "wait: spec.sidecar.leaseTimeout at most",
+        EmergencyPhase::WaitingForLease => explanation(
+            "the old primary is not yet confirmed stopped",
+            "wait up to spec.sidecar.leaseTimeout",
         ),
-        EmergencyPhase::Surveying => says("the most complete candidate is looked for", "wait: a second at most"),
-        EmergencyPhase::DrainingRelay => says(
-            "the chosen site applies everything that it has received",
-            "wait: the longer it lagged, the longer that takes",
+        EmergencyPhase::Surveying => explanation(
+            "the most up-to-date candidate is being selected",
+            "wait up to one second",
         ),
-        EmergencyPhase::Promoting => says("the chosen site is being opened", "wait: it takes milliseconds"),
-        EmergencyPhase::Publishing => says("writes go on; labels and DNS follow", "nothing"),
-        EmergencyPhase::Ended => says("the emergency has ended", "nothing"),
+        EmergencyPhase::DrainingRelay => explanation(
+            "the chosen site is applying its relay log",
+            "wait; the duration depends on its replication lag",
+        ),
+        EmergencyPhase::Promoting => explanation(
+            "the chosen site is being made writable",
+            "wait; this takes milliseconds",
+        ),
+        EmergencyPhase::Publishing => explanation(
+            "writes have resumed; labels and DNS are being updated",
+            "no action needed",
+        ),
+        EmergencyPhase::Ended => explanation("the emergency failover has finished", "no action needed"),
     }
 }

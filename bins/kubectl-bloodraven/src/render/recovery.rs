@@ -1,25 +1,27 @@
-//! Sites that do not follow the primary yet, or never will by themselves, and what to do about it.
+//! Renders sites that are not replicating from the primary, with the next step for each.
 
+use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::words::{ConvergenceReason, RecoveryState};
 use bloodraven_types::{Group, Timestamp};
 
 use super::columns::fields;
 use super::words::{ago, or_nothing};
 
-/// How much of a set names it: its server's UUID.
-const PREFIX: usize = 36;
+/// The length of the GTID prefix in the suggested command: one server UUID.
+const GTID_PREFIX_LEN: usize = 36;
 
-/// A block for each such site, and one for the latest reclone; nothing where all is well.
+/// Renders a block for each site that is not replicating, and one for the latest reclone. Empty if there are none.
 pub(crate) fn recovery(group: &Group, now: Timestamp) -> String {
     let mut text = String::new();
     for site in &group.status.sites {
         let (state, (why, next)) = match (site.recovery_state, site.source_convergence_reason) {
-            (Some(state), _) => (state.to_string(), explained(group, site, state)),
-            (None, Some(reason @ ConvergenceReason::MutationFailed)) => (reason.to_string(), stopped()),
+            (Some(state), _) => (state.to_string(), explain_recovery_state(group, site, state)),
+            (None, Some(reason @ ConvergenceReason::MutationFailed)) => {
+                (reason.to_string(), explain_stopped_replication())
+            }
             (None, _) => continue,
         };
-        text.push_str(&format!("\nSite {} is no follower\n", site.name));
+        text.push_str(&format!("\nSite {} is not replicating\n", site.name));
         let mut rows = vec![("State", state), ("Why", why)];
         rows.extend(site.message.clone().map(|message| ("Detail", message)));
         rows.push(("Next", next));
@@ -30,9 +32,9 @@ pub(crate) fn recovery(group: &Group, now: Timestamp) -> String {
         let began = format!("{} ({})", reclone.start_time, ago(reclone.start_time, now));
         let rows = [
             ("Phase", reclone.phase.to_string()),
-            ("Data from", or_nothing(reclone.donor.as_ref())),
-            ("Began", began),
-            ("Ended", or_nothing(reclone.completion_time)),
+            ("Donor", or_nothing(reclone.donor.as_ref())),
+            ("Started", began),
+            ("Finished", or_nothing(reclone.completion_time)),
             ("Message", reclone.message.clone()),
         ];
         text.push_str(&fields(2, rows));
@@ -40,34 +42,35 @@ pub(crate) fn recovery(group: &Group, now: Timestamp) -> String {
     text
 }
 
-/// The detail is the server's own error.
-fn stopped() -> (String, String) {
+/// The cause and next step for stopped replication. The caller adds the server's error as the detail.
+fn explain_stopped_replication() -> (String, String) {
     (
-        "its replication cannot be set up or has stopped with an error".to_owned(),
-        "mend on that server what the error names; replication is started again by itself".to_owned(),
+        "replication cannot be configured or has stopped with an error".to_owned(),
+        "fix the error on that server; replication restarts automatically".to_owned(),
     )
 }
 
-fn explained(group: &Group, site: &SiteStatus, state: RecoveryState) -> (String, String) {
+fn explain_recovery_state(group: &Group, site: &SiteStatus, state: RecoveryState) -> (String, String) {
     let (name, of) = (&group.key.name, &site.name);
     match state {
         RecoveryState::RecoveryInProgress => (
-            "it is being made a follower of the primary".to_owned(),
-            "nothing: wait".to_owned(),
+            "the site is being configured as a replica of the primary".to_owned(),
+            "wait; no action needed".to_owned(),
         ),
         RecoveryState::RecoveryBlocked => {
             let set = site.divergent_gtid.as_deref().unwrap_or_default();
             let count = site.divergent_transaction_count.unwrap_or_default();
-            let prefix = set.get(..PREFIX).unwrap_or(set);
+            let prefix = set.get(..GTID_PREFIX_LEN).unwrap_or(set);
             (
-                format!("it holds {count} transactions that the primary does not: {set}"),
+                format!("the site has {count} errant transactions that the primary does not have: {set}"),
                 format!(
-                    "save what is needed of them, then: kubectl bloodraven reclone {name} {of} --gtid-prefix {prefix}"
+                    "save any data that you need from them, then run: kubectl bloodraven reclone {name} {of} \
+                     --gtid-prefix {prefix}"
                 ),
             )
         }
         RecoveryState::NeedsReclone => (
-            "no site can send it the transactions that it lacks any more".to_owned(),
+            "the transactions that the site needs are no longer available from any other site".to_owned(),
             format!("kubectl bloodraven reclone {name} {of} --cold"),
         ),
     }

@@ -1,31 +1,32 @@
-//! Which sections of the runbook are about what `explain` tells.
+//! Selects the runbook sections that `explain` links to.
 
-use bloodraven_failover::{automation_hold, fitness};
-use bloodraven_setup::ends_soon;
+use bloodraven_failover::fitness;
+use bloodraven_failover::ownership::automation_hold;
+use bloodraven_prerequisites::expires_soon;
+use bloodraven_types::enums::{ConvergenceReason, Outcome, Phase, RecoveryState, WaitReason};
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::runbook::Section;
-use bloodraven_types::words::{ConvergenceReason, Outcome, Phase, RecoveryState, WaitReason};
 use bloodraven_types::{Group, SiteState, Timestamp};
 
 use crate::ending::Ending;
 
-/// The sections of alerts that no Event tells of.
+/// Runbook links for alerts that have no corresponding Event.
 const SITE_UNREACHABLE: &str = "k8s/runbook.md#mysqlsiteunreachable";
 const REPLICA_LAGS: &str = "k8s/runbook.md#mysqlreplicalags";
 const SITE_UNFIT: &str = "k8s/runbook.md#mysqlsiteunfit";
-/// From this lag on, in seconds, the alert tells of a replica.
-const LAG: u64 = 300;
+/// The replication lag above which the alert fires.
+const LAG_ALERT_SECONDS: u64 = 300;
 
-/// What the rest of the explanation has found out already.
+/// Facts that the rest of the explanation has already established.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Seen {
-    /// Whether a site takes writes, or something is at work on it.
+    /// Whether a site accepts writes, or a failover or hold accounts for the outage.
     pub(super) has_writer: bool,
-    /// Whether controllers keep the status.
-    pub(super) is_kept: bool,
+    /// Whether the controllers are updating the status.
+    pub(super) is_status_fresh: bool,
 }
 
-/// A line for each section, the most urgent first; nothing where none applies.
+/// Renders one line for each relevant section, most urgent first. Empty if none applies.
 pub(super) fn runbook(group: &Group, seen: Seen, now: Timestamp) -> String {
     let links: Vec<String> = sections(group, seen, now)
         .into_iter()
@@ -46,17 +47,18 @@ fn sections(group: &Group, seen: Seen, now: Timestamp) -> Vec<&'static str> {
         Outcome::SourceLeftFenced | Outcome::PromotedUnconfirmed | Outcome::ManualRecoveryRequired => true,
         Outcome::Succeeded | Outcome::NotStarted | Outcome::RolledBack => false,
     });
-    // A request that is deferred waits as it was told to.
+    // A deferred request is waiting by design, so it is not stuck.
     let is_under_way = group
         .run()
         .is_some_and(|run| !run.phase.is_terminal() && run.phase != Phase::Deferred && Ending::of(group).is_none());
-    let lacks_program = group.run().is_some_and(|run| {
+    let lacks_controller = group.run().is_some_and(|run| {
         let waits_for = run.admission.wait_reason.filter(|_| is_under_way);
         matches!(waits_for, Some(WaitReason::ManagerAbsent | WaitReason::ExecutorAbsent))
     });
-    let ends = |site: &SiteStatus| site.sidecar_certificate_end.is_some_and(|end| ends_soon(end, now));
+    let has_expiring_certificate =
+        |site: &SiteStatus| site.sidecar_certificate_end.is_some_and(|end| expires_soon(end, now));
     let lags = |site: &SiteStatus| {
-        let tolerated = LAG + site.source_delay_seconds;
+        let tolerated = LAG_ALERT_SECONDS + site.source_delay_seconds;
         site.seconds_behind_source.is_some_and(|lag| lag > tolerated)
     };
     let is_any = |wanted: RecoveryState| sites.iter().any(|site| site.recovery_state == Some(wanted));
@@ -74,7 +76,7 @@ fn sections(group: &Group, seen: Seen, now: Timestamp) -> Vec<&'static str> {
             !seen.has_writer || emergency.is_some_and(|run| !run.phase.is_terminal()),
             Section::GroupWithoutWriter.link(),
         ),
-        (!seen.is_kept || lacks_program, Section::WithoutLeader.link()),
+        (!seen.is_status_fresh || lacks_controller, Section::WithoutLeader.link()),
         (is_under_way, Section::FailoverStuck.link()),
         (is_any(RecoveryState::RecoveryBlocked), Section::SiteHasParted.link()),
         (is_any(RecoveryState::NeedsReclone), Section::SiteNeedsReclone.link()),
@@ -92,10 +94,13 @@ fn sections(group: &Group, seen: Seen, now: Timestamp) -> Vec<&'static str> {
             SITE_UNFIT,
         ),
         (sites.iter().any(lags), REPLICA_LAGS),
-        (sites.iter().any(ends), Section::CertificateEnds.link()),
+        (
+            sites.iter().any(has_expiring_certificate),
+            Section::CertificateEnds.link(),
+        ),
     ]
     .into_iter()
-    .filter_map(|(is_so, link)| is_so.then_some(link))
+    .filter_map(|(applies, link)| applies.then_some(link))
     .collect()
 }
 
@@ -106,13 +111,13 @@ mod tests {
     use super::*;
     use crate::fixture::{Fixture, now};
 
-    const ALL_IS_WELL: Seen = Seen {
+    const HEALTHY: Seen = Seen {
         has_writer: true,
-        is_kept: true,
+        is_status_fresh: true,
     };
 
-    /// Three sites that answer.
-    fn sound(fixture: Fixture) -> Value {
+    /// A group with three reachable sites.
+    fn healthy(fixture: Fixture) -> Value {
         let mut stored = fixture.value();
         stored["status"]["sites"][2]["state"] = json!("read-only");
         stored
@@ -124,11 +129,11 @@ mod tests {
         links.into_iter().map(heading).collect()
     }
 
-    /// A site that does not answer or lags, a certificate that ends, and controllers that are missing lead to their sections. A sound group leads to
-    /// none.
+    /// An unreachable or lagging site, an expiring certificate and missing controllers each link to their section. A
+    /// healthy group has no links.
     #[test]
     fn what_the_object_shows_has_its_section() {
-        assert_eq!(headings(sound(Fixture::idle()), ALL_IS_WELL), [""; 0]);
+        assert_eq!(headings(healthy(Fixture::idle()), HEALTHY), [""; 0]);
         for (field, value, section) in [
             ("state", json!("unreachable"), "mysqlsiteunreachable"),
             ("sidecarProblem", json!("no answer"), "mysqlsidecarnotready"),
@@ -144,27 +149,33 @@ mod tests {
                 "bloodravencertificateends",
             ),
         ] {
-            let mut stored = sound(Fixture::idle());
+            let mut stored = healthy(Fixture::idle());
             stored["status"]["sites"][1][field] = value;
-            assert_eq!(headings(stored, ALL_IS_WELL), [section], "{field}");
+            assert_eq!(headings(stored, HEALTHY), [section], "{field}");
         }
-        let mut later = sound(Fixture::idle());
+        let mut later = healthy(Fixture::idle());
         later["status"]["sites"][1]["sidecarCertificateEnd"] = json!("2026-09-01T00:00:00Z");
-        assert_eq!(headings(later, ALL_IS_WELL), [""; 0]);
+        assert_eq!(headings(later, HEALTHY), [""; 0]);
 
-        let is_kept = false;
-        let alone = headings(sound(Fixture::idle()), Seen { is_kept, ..ALL_IS_WELL });
+        let is_status_fresh = false;
+        let alone = headings(
+            healthy(Fixture::idle()),
+            Seen {
+                is_status_fresh,
+                ..HEALTHY
+            },
+        );
         assert_eq!(alone, ["bloodravenwithoutleader"]);
         let waits = json!({ "admission": { "deadlineTime": "2026-04-20T14:42:00Z", "waitReason": "ManagerAbsent" }});
-        let waiting = headings(sound(Fixture::admitting("Admitting").run(waits)), ALL_IS_WELL);
+        let waiting = headings(healthy(Fixture::admitting("Admitting").run(waits)), HEALTHY);
         assert_eq!(waiting, ["bloodravenwithoutleader", "mysqlfailoverstuck"]);
     }
 
-    /// The links that are written here lead to headings that the runbook has.
+    /// The hard-coded links point to headings that exist in the runbook.
     #[test]
     fn links_lead_to_headings() {
         let runbook = include_str!("../../../../k8s/runbook.md").to_lowercase();
-        for link in [SITE_UNREACHABLE, REPLICA_LAGS] {
+        for link in [SITE_UNREACHABLE, REPLICA_LAGS, SITE_UNFIT] {
             let (_, heading) = link.split_once('#').unwrap();
             assert!(runbook.contains(&format!("\n## {heading}\n")), "{link}");
         }

@@ -1,4 +1,4 @@
-//! A status that no controller keeps: what it says of the sites may be long over.
+//! Detects a stale status: if no controller updates it, the site states may be long out of date.
 
 use std::time::Duration;
 
@@ -7,31 +7,31 @@ use bloodraven_types::{Group, SiteState, Timestamp};
 use super::explain::block;
 use super::words::ago;
 
-/// A site that answers is seen again every ten seconds. The rest is for the clock of this machine.
-const FRESH: Duration = Duration::from_secs(120);
+/// The age at which a status counts as stale. A reachable site's `lastSeen` is updated every ten seconds; the rest
+/// allows for clock skew on this machine.
+const MAX_STATUS_AGE: Duration = Duration::from_secs(120);
 
-/// Says that no controller looks after the group; nothing where one does.
+/// Renders a warning if no controller manages the group. Empty otherwise.
 pub(super) fn silence(group: &Group, now: Timestamp) -> String {
     let sites = &group.status.sites;
-    // `last_seen` stands still at a site that does not answer.
+    // Only reachable sites count, because `last_seen` does not advance for an unreachable site.
     let answered = sites.iter().filter(|site| match site.state {
         SiteState::Writable | SiteState::ReadOnly | SiteState::Saturated => true,
         SiteState::Unreachable | SiteState::Unknown => false,
     });
     let last = answered.filter_map(|site| site.last_seen).max();
     let state = match last {
-        Some(last) if now.since(last) > FRESH => format!(
-            "no controller has looked at the sites since {last} ({})",
-            ago(last, now)
-        ),
-        None if sites.is_empty() => "no controller has looked at the sites yet".to_owned(),
+        Some(last) if now.since(last) > MAX_STATUS_AGE => {
+            format!("no controller has probed the sites since {last} ({})", ago(last, now))
+        }
+        None if sites.is_empty() => "no controller has probed the sites yet".to_owned(),
         Some(_) | None => return String::new(),
     };
     let next = format!(
-        "see that bloodraven-topology-manager runs and looks after the namespace {}: kubectl bloodraven doctor {}",
+        "check that bloodraven-topology-manager is running and watches namespace {}: kubectl bloodraven doctor {}",
         group.key.namespace, group.key.name
     );
-    let why = "nothing fails over meanwhile, and the sites may be in another state than is told here";
+    let why = "failover is unavailable, and the site states shown here may be out of date";
     format!("{}\n", block(&state, why, None, &next))
 }
 
@@ -42,14 +42,14 @@ mod tests {
     use super::*;
     use crate::fixture::{Fixture, now};
 
-    /// An old status is told as that, and one that was never written; sites that do not answer are no sign of it.
+    /// A stale or missing status is reported. Unreachable sites alone do not make the status stale.
     #[test]
     fn a_status_that_no_program_keeps_is_told() {
-        let told = |fixture: Fixture, seconds| silence(&fixture.group(), now().after(Duration::from_secs(seconds)));
-        assert_eq!(told(Fixture::idle(), 100), "");
-        assert!(told(Fixture::idle(), 600).contains("since 2026-04-20T14:39:59Z (10m ago)"));
-        assert!(told(Fixture::idle().status("sites", json!([])), 0).contains("yet"));
+        let render = |fixture: Fixture, seconds| silence(&fixture.group(), now().after(Duration::from_secs(seconds)));
+        assert_eq!(render(Fixture::idle(), 100), "");
+        assert!(render(Fixture::idle(), 600).contains("since 2026-04-20T14:39:59Z (10m ago)"));
+        assert!(render(Fixture::idle().status("sites", json!([])), 0).contains("yet"));
         let silent = json!([{ "name": "iad", "state": "unreachable", "lastSeen": "2026-04-20T14:35:30Z" }]);
-        assert_eq!(told(Fixture::idle().status("sites", silent), 600), "");
+        assert_eq!(render(Fixture::idle().status("sites", silent), 600), "");
     }
 }

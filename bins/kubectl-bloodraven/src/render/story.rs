@@ -1,4 +1,4 @@
-//! What the bus knows: the runs of a group as a list, and one run as a story with a line for each message.
+//! Renders bus messages: the list of a group's runs, or the history of one run.
 
 use bloodraven_messages::latest::{Message, Payload};
 use bloodraven_types::{RunId, Timestamp};
@@ -7,10 +7,10 @@ use serde_json::Value;
 use super::columns::{columns, table};
 use super::words::{NOTHING, or_nothing};
 
-/// The longest value that a line shows in full; GTID sets are longer.
+/// The longest value that is printed in full. GTID sets are usually longer.
 const LONGEST_VALUE: usize = 48;
 
-/// The runs that the messages speak of, in the order of their first message.
+/// Renders the runs that the messages belong to, ordered by their first message.
 pub(crate) fn runs(messages: &[Message]) -> String {
     let mut ids: Vec<RunId> = Vec::new();
     for message in messages {
@@ -44,11 +44,11 @@ fn run_row(id: RunId, messages: &[Message]) -> Vec<String> {
     ]
 }
 
-/// One line a message, in the order of the stream: when, how long after the first one, at which revision, what it is, which program says
-/// it, what it says.
+/// Renders one line per message, in stream order: time, offset from the first message, revision, kind, name, sender and
+/// content.
 pub(crate) fn story(messages: &[Message]) -> String {
     let Some(first) = messages.first() else {
-        return "the stream has nothing about this run\n".to_owned();
+        return "the stream has no messages for this run\n".to_owned();
     };
     let rows: Vec<Vec<String>> = messages.iter().map(|message| line(message, first.time)).collect();
     columns(&rows)
@@ -64,12 +64,12 @@ fn line(message: &Message, first: Timestamp) -> Vec<String> {
         message.payload.kind().to_string(),
         message.payload.name().to_owned(),
         message.source.clone(),
-        said(&message.payload),
+        summarize_payload(&message.payload),
     ]
 }
 
-/// What a message says beside its name: a record's sentence, the values of a fact or command.
-fn said(payload: &Payload) -> String {
+/// Summarizes a payload: the message of a record, or the fields of a fact or command.
+fn summarize_payload(payload: &Payload) -> String {
     let data = match payload {
         Payload::Record(record) => return record.planned_failover.message.clone(),
         Payload::Emergency(record) => return record.emergency.message.clone(),
@@ -82,13 +82,13 @@ fn said(payload: &Payload) -> String {
     };
     let shown: Vec<String> = fields
         .iter()
-        .filter_map(|(key, value)| Some(format!("{key}={}", short(value)?)))
+        .filter_map(|(key, value)| Some(format!("{key}={}", abbreviate(value)?)))
         .collect();
     shown.join(" ")
 }
 
-/// A value in one word; nothing where there is nothing to say.
-fn short(value: &Value) -> Option<String> {
+/// Formats a value on one line and truncates it. `None` for a null or empty value.
+fn abbreviate(value: &Value) -> Option<String> {
     let text = match value {
         Value::Null => return None,
         Value::String(text) if text.is_empty() => return None,

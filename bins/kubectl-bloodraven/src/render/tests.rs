@@ -1,4 +1,4 @@
-//! What is printed for fixed groups, held against golden files.
+//! Snapshot tests of the output for fixture groups.
 
 use std::time::Duration;
 
@@ -24,13 +24,13 @@ fn shown(fixture: &Fixture, columns: Columns) -> String {
     detail(&fixture.seen(), columns, now())
 }
 
-/// A group without a run shows where the primary is, and every site with its age. spec: PF-CLI-01
+/// A group without a run shows its primary and every site with its last-seen time. spec: PF-CLI-01
 #[test]
 fn a_group_without_a_run() {
     insta::assert_snapshot!(shown(&Fixture::idle(), NARROW));
 }
 
-/// A sidecar that is down, and durability that is not in force, show without the wide table.
+/// Sidecar and semi-synchronous replication problems are shown without `-o wide`.
 #[test]
 fn an_unready_site_is_named() {
     for field in ["sidecarProblem", "semiSyncProblem"] {
@@ -41,13 +41,13 @@ fn an_unready_site_is_named() {
     }
 }
 
-/// The wide table adds identities, convergence and what went wrong.
+/// The wide table adds server identities, convergence and error messages.
 #[test]
 fn a_group_in_wide_columns() {
     insta::assert_snapshot!(shown(&Fixture::idle(), WIDE));
 }
 
-/// An ended run shows its outcome, its duration from start to completion, its warnings and each moment. spec: PF-CLI-01
+/// A finished run shows its outcome, duration, warnings and timeline. spec: PF-CLI-01
 #[test]
 fn a_run_that_succeeded() {
     insta::assert_snapshot!(shown(&Fixture::succeeded(), NARROW));
@@ -72,7 +72,7 @@ fn a_group_with_caches() {
     insta::assert_snapshot!(super::caches::caches(&group));
 }
 
-/// A run that waits for its claim says for what. spec: PF-CLI-01
+/// A run that is waiting for its claim shows the wait reason. spec: PF-CLI-01
 #[test]
 fn a_run_that_waits() {
     let waits = json!({ "admission": {
@@ -81,7 +81,7 @@ fn a_run_that_waits() {
     insta::assert_snapshot!(shown(&Fixture::admitting("Admitting").run(waits), NARROW));
 }
 
-/// An emergency that waits shows what was lost, what it waits for, and why each site was passed over. spec: PF-CLI-01
+/// A waiting emergency failover shows its cause, its wait reason and why each site was not promoted. spec: PF-CLI-01
 #[test]
 fn a_group_in_an_emergency() {
     let emergency = json!({
@@ -97,7 +97,7 @@ fn a_group_in_an_emergency() {
     insta::assert_snapshot!(shown(&Fixture::idle().status("emergency", emergency), NARROW));
 }
 
-/// A deferred run says why and until when. spec: PF-CLI-01
+/// A deferred run shows the reason and the retry time. spec: PF-CLI-01
 #[test]
 fn a_run_that_is_deferred() {
     let deferred = json!({ "admission": { "deferReason": "CooldownActive", "retryTime": "2026-04-20T14:41:30Z" }});
@@ -118,7 +118,7 @@ fn a_run_that_rolled_back() {
     insta::assert_snapshot!(shown(&Fixture::running("Failed").run(rolled_back), NARROW));
 }
 
-/// A terminal marker that names the run ends it on the screen whatever the phase says. spec: PF-CLI-01
+/// A run that a terminal marker names is shown as finished, regardless of its phase. spec: PF-CLI-01
 #[test]
 fn a_run_that_a_marker_ended() {
     insta::assert_snapshot!(shown(
@@ -127,7 +127,7 @@ fn a_run_that_a_marker_ended() {
     ));
 }
 
-/// A hold is marked, explained, and says how it is ended. spec: PF-CLI-01
+/// A hold is marked and explained, with the command that acknowledges it. spec: PF-CLI-01
 #[test]
 fn a_group_that_is_held() {
     insta::assert_snapshot!(shown(&Fixture::running("Failed").held(), NARROW));
@@ -163,7 +163,7 @@ fn a_list_of_groups() {
     );
 }
 
-/// The bus tells a run as a story, a line for each message, and the runs as a list.
+/// Bus messages are rendered as the history of one run and as a list of runs.
 #[test]
 fn the_story_of_a_run() {
     let about = |revision: u64| RunRef {

@@ -1,30 +1,30 @@
-//! The run as the record tells it: each moment on it, in order.
+//! The timeline of a run, built from the timestamps in its record.
 
+use bloodraven_types::enums::StepState;
 use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::time::Timestamp;
-use bloodraven_types::words::StepState;
 
 use super::words::length;
 
-/// One moment of a run.
+/// One entry of the timeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Moment {
-    /// When, in whole seconds as the record has it.
+    /// The time, in whole seconds as in the record.
     pub(crate) at: Timestamp,
-    /// What happened then.
+    /// The description.
     pub(crate) what: String,
 }
 
-/// Every moment on the record, in order.
+/// The timeline entries of a run, in chronological order.
 pub(crate) fn moments(run: &PlannedFailover) -> Vec<Moment> {
     let mut moments = Vec::new();
     let mut add = |at: Option<Timestamp>, what: String| moments.extend(at.map(|at| Moment { at, what }));
     let source = run.source_site.as_ref().map_or("the source", |site| site.as_str());
     let target = &run.target_site;
 
-    add(Some(run.start_time), format!("asked to promote {target}"));
+    add(Some(run.start_time), format!("promotion of {target} requested"));
     add(run.admission.validation_time, "request validated".to_owned());
-    add(run.claim_time, "claim taken".to_owned());
+    add(run.claim_time, "claim acquired".to_owned());
     if let Some(fence) = &run.fence {
         add(Some(fence.intent_time), format!("about to fence {source}"));
         add(fence.apply_time, format!("{source} is read-only"));
@@ -32,19 +32,16 @@ pub(crate) fn moments(run: &PlannedFailover) -> Vec<Moment> {
     if let Some(drain) = &run.drain {
         add(
             Some(drain.start_time),
-            format!("ending application sessions on {source}"),
+            format!("killing application sessions on {source}"),
         );
         let left = drain
             .remaining_connections
             .map_or_else(|| "an unknown number".to_owned(), |count| count.to_string());
-        add(drain.completion_time, format!("sessions ended, {left} left"));
+        add(drain.completion_time, format!("sessions killed, {left} remaining"));
     }
     if let Some(wait) = &run.lag_wait {
-        add(
-            Some(wait.start_time),
-            format!("waiting until {target} holds every write"),
-        );
-        add(wait.catch_up_time, format!("{target} holds every write"));
+        add(Some(wait.start_time), format!("waiting for {target} to catch up"));
+        add(wait.catch_up_time, format!("{target} has caught up"));
     }
     if let Some(cache) = &run.dragonfly {
         add(cache.sync_wait_start_time, "waiting for the cache".to_owned());
@@ -81,12 +78,12 @@ pub(crate) fn moments(run: &PlannedFailover) -> Vec<Moment> {
             format!("ended {}{reason}", result.outcome),
         );
     }
-    // The sort is stable: moments of one second stay in the order of the phases.
+    // The sort is stable, so entries within the same second stay in phase order.
     moments.sort_by_key(|moment| moment.at);
     moments
 }
 
-/// The moments as indented lines: the time of day, the time since the request, what happened.
+/// Renders the timeline as indented lines: time of day, time since the request and description.
 pub(crate) fn timeline(run: &PlannedFailover) -> String {
     let rows: Vec<Vec<String>> = moments(run)
         .into_iter()

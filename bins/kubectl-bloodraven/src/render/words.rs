@@ -1,10 +1,10 @@
-//! Small texts: durations as kubectl writes them, and what stands for nothing.
+//! Formatting helpers for durations, lists and missing values.
 
 use std::time::Duration;
 
 use bloodraven_types::time::{ConfigDuration, Timestamp};
 
-/// What stands where there is nothing to say.
+/// The placeholder for a missing value.
 pub(crate) const NOTHING: &str = "-";
 
 /// A duration as text, with the precision that matters at its size: `9s`, `4m10s`, `35m`, `5h10m`, `3d`.
@@ -20,27 +20,27 @@ pub(crate) fn duration_text(duration: Duration) -> String {
     }
 }
 
-/// How long ago a moment is.
+/// The time since `moment`, such as `35m`.
 pub(crate) fn age(moment: Timestamp, now: Timestamp) -> String {
     duration_text(now.since(moment))
 }
 
-/// How long ago a moment is, as the end of a sentence.
+/// The time since `moment`, such as `35m ago`.
 pub(crate) fn ago(moment: Timestamp, now: Timestamp) -> String {
     format!("{} ago", age(moment, now))
 }
 
-/// The exact length between two moments of the record, which are whole seconds.
+/// The exact duration between two record timestamps, which are whole seconds.
 pub(crate) fn length(from: Timestamp, to: Timestamp) -> String {
     ConfigDuration::new(to.since(from)).to_string()
 }
 
-/// The text, or what stands for nothing.
+/// The value as text, or [`NOTHING`] if it is missing.
 pub(crate) fn or_nothing(text: Option<impl ToString>) -> String {
     text.map_or_else(|| NOTHING.to_owned(), |text| text.to_string())
 }
 
-/// Names in a row.
+/// A comma-separated list, or [`NOTHING`] if it is empty.
 pub(crate) fn list<T: ToString>(items: &[T]) -> String {
     let texts: Vec<String> = items.iter().map(ToString::to_string).collect();
     if texts.is_empty() {

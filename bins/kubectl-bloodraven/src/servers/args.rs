@@ -1,9 +1,9 @@
-//! The arguments of `prepare` and `doctor`: how the servers are reached, and which accounts the group has.
+//! Arguments of `prepare` and `doctor`: MySQL connection options and the group's accounts.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bloodraven_setup::Role;
+use bloodraven_prerequisites::Role;
 use bloodraven_types::tls::{ChannelCertificate, ChannelTls, TlsMode};
 use clap::{ArgGroup, Args, ValueEnum};
 
@@ -12,101 +12,103 @@ use crate::args::{Output, duration, namespace};
 /// `prepare`.
 #[derive(Debug, Args)]
 pub(crate) struct Prepare {
-    /// The group.
+    /// Name of the group.
     pub(crate) group: String,
     #[command(flatten)]
     pub(crate) access: Access,
     #[command(flatten)]
     pub(crate) accounts: Accounts,
-    /// The site that is the primary, where the servers do not show it.
+    /// The primary site, if it cannot be determined from the servers.
     #[arg(long, value_name = "SITE")]
     pub(crate) primary: Option<String>,
-    /// For how long writes are watched for statements that GTIDs forbid, before those are refused. Take a day where jobs run once a night.
+    /// How long to watch for statements that violate GTID consistency before enforcing it. Use a full day if you have
+    /// nightly jobs.
     #[arg(long, value_parser = duration, default_value = "30s", value_name = "DURATION")]
     pub(crate) watch: Duration,
-    /// How the sidecars get the certificates by which they know each other and the controllers.
+    /// How to issue the certificates with which sidecars authenticate each other and the controllers.
     #[arg(long, value_enum, default_value = "secrets", value_name = "HOW")]
     pub(crate) certificates: Certificates,
-    /// The Secret with the authority that signs them. Default: the one that the running controllers trust; where there are none yet,
-    /// bloodraven-sidecar-authority in the group's namespace, which is made.
+    /// Secret with the CA that signs the certificates. Default: the CA that the running controllers trust; if none run
+    /// yet, bloodraven-sidecar-authority is created in the group's namespace.
     #[arg(long, value_name = "[NAMESPACE/]SECRET", value_parser = secret)]
     pub(crate) authority: Option<String>,
     #[command(flatten)]
     pub(crate) replication: Replication,
-    /// Prints the statements and objects, passwords and keys left out, and changes nothing.
+    /// Print the statements and objects, without passwords and keys, and change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Does not ask for a confirmation.
+    /// Do not ask for confirmation.
     #[arg(long, short)]
     pub(crate) yes: bool,
 }
 
-/// How certificates come about.
+/// How sidecar certificates are issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Certificates {
-    /// They are made now, as Secrets. What ends within 30 days is renewed.
+    /// Create them now as Secrets, and renew any that expire within 30 days.
     Secrets,
-    /// cert-manager is asked for them, and renews them.
+    /// Let cert-manager issue and renew them.
     CertManager,
-    /// They are left to you.
+    /// Do not manage certificates.
     None,
 }
 
 /// `doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct Doctor {
-    /// The group.
+    /// Name of the group.
     pub(crate) group: String,
     #[command(flatten)]
     pub(crate) access: Access,
     #[command(flatten)]
     pub(crate) accounts: Accounts,
-    /// Format.
+    /// Output format.
     #[arg(long, short, value_enum, default_value = "table")]
     pub(crate) output: Output,
 }
 
-/// How an administrator reaches the servers.
+/// The administrator's connection to the MySQL servers.
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Login to the MySQL servers")]
+#[command(next_help_heading = "MySQL connection")]
 #[command(group(ArgGroup::new("login").args(["user", "secret"])))]
 pub(crate) struct Access {
-    /// An administrator's user name; the password is asked for.
+    /// User name of a MySQL administrator. Prompts for the password.
     #[arg(long)]
     pub(crate) user: Option<String>,
-    /// A file with that password, instead of asking.
+    /// Read the password from this file instead of prompting.
     #[arg(long, value_name = "FILE", requires = "user")]
     pub(crate) password_file: Option<PathBuf>,
-    /// A Secret of the group's namespace with username and password of an administrator.
+    /// Secret in the group's namespace with an administrator's username and password.
     #[arg(long, value_name = "NAME")]
     pub(crate) secret: Option<String>,
-    /// Reaches a site's server here, as by a forwarded port, and not by the group's address. Once for each site.
+    /// Connect to a site at this address, such as a forwarded port, instead of the one in the spec. Repeat for each
+    /// site.
     #[arg(long, value_name = "SITE=HOST:PORT", value_parser = pair)]
     pub(crate) address: Vec<(String, String)>,
-    /// Encryption, in the words of the MySQL client.
+    /// TLS mode, as in the mysql client.
     #[arg(long, value_enum, default_value = "required")]
     pub(crate) ssl_mode: SslMode,
-    /// The authority's certificates (PEM) that a server's certificate is checked by.
+    /// CA certificates (PEM) for verifying the server certificates.
     #[arg(long, value_name = "FILE", required_if_eq("ssl_mode", "verify-identity"))]
     pub(crate) ssl_ca: Option<PathBuf>,
 }
 
-/// Encryption of a connection.
+/// The TLS mode of the administrator's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum SslMode {
-    /// Plain text.
+    /// Do not encrypt.
     Disabled,
-    /// Encrypted; the certificate is not looked at.
+    /// Encrypt, but do not verify the certificate.
     Required,
-    /// Encrypted; the certificate must be the authority's and name the host.
+    /// Encrypt, and verify the certificate's CA and host name.
     VerifyIdentity,
 }
 
-/// How a site that begins to follow the primary protects its connection. The files are on the hosts of the MySQL servers.
+/// TLS settings for the replication channel of a new replica. The paths refer to files on the MySQL hosts.
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Replication of new followers (as mysql.replication-tls of the controllers)")]
+#[command(next_help_heading = "Replication TLS for new replicas (same as the controllers' mysql.replication-tls)")]
 pub(crate) struct Replication {
-    /// Encryption. Default: where the primary has TLS, and its certificate is not looked at.
+    /// TLS mode. Default: encrypt if the primary supports TLS, without verifying its certificate.
     #[arg(
         long = "replication-tls-mode",
         id = "replication-tls-mode",
@@ -114,31 +116,31 @@ pub(crate) struct Replication {
         value_name = "MODE"
     )]
     pub(crate) mode: Option<ReplicationMode>,
-    /// The authority's certificates (PEM) that the primary's certificate is checked by.
-    #[arg(long = "replication-ca-file", id = "replication-ca-file", value_name = "FILE", value_parser = on_host)]
+    /// CA certificates (PEM) for verifying the primary's certificate.
+    #[arg(long = "replication-ca-file", id = "replication-ca-file", value_name = "FILE", value_parser = parse_absolute_path)]
     #[arg(requires = "replication-tls-mode")]
     #[arg(required_if_eq_any([("replication-tls-mode", "verify-ca"), ("replication-tls-mode", "verify-identity")]))]
     pub(crate) ca_file: Option<String>,
-    /// The certificate (PEM) that the follower shows, where the replication account has REQUIRE X509.
-    #[arg(long = "replication-cert-file", id = "replication-cert-file", value_name = "FILE", value_parser = on_host)]
+    /// Client certificate (PEM) of the replica, if the replication account has REQUIRE X509.
+    #[arg(long = "replication-cert-file", id = "replication-cert-file", value_name = "FILE", value_parser = parse_absolute_path)]
     #[arg(requires = "replication-key-file")]
     pub(crate) cert_file: Option<String>,
-    /// The key (PEM) of that certificate.
-    #[arg(long = "replication-key-file", id = "replication-key-file", value_name = "FILE", value_parser = on_host)]
+    /// Private key (PEM) of the client certificate.
+    #[arg(long = "replication-key-file", id = "replication-key-file", value_name = "FILE", value_parser = parse_absolute_path)]
     #[arg(requires = "replication-cert-file")]
     pub(crate) key_file: Option<String>,
 }
 
-/// Encryption between a follower and its source.
+/// The TLS mode between a replica and its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ReplicationMode {
-    /// Plain text.
+    /// Do not encrypt.
     Disabled,
-    /// Encrypted; the certificate is not looked at.
+    /// Encrypt, but do not verify the certificate.
     Required,
-    /// Encrypted; the certificate must be the authority's.
+    /// Encrypt, and verify the certificate's CA.
     VerifyCa,
-    /// As verify-ca, and the certificate must name the host.
+    /// Encrypt, and verify the certificate's CA and host name.
     VerifyIdentity,
 }
 
@@ -152,19 +154,20 @@ impl Replication {
         }
     }
 
-    /// A file that nothing would use.
+    /// Returns an error message if a file is given that the TLS mode would not use.
     pub(crate) fn problem(&self) -> Option<&'static str> {
         if self.ca_file.is_some() && !self.tls_mode().verifies() {
             return Some(
-                "--replication-ca-file is given, but nothing is checked by it: use --replication-tls-mode verify-identity",
+                "--replication-ca-file is given, but this TLS mode does not verify certificates; use \
+                 --replication-tls-mode verify-identity",
             );
         }
         (self.cert_file.is_some() && self.tls_mode() == TlsMode::Disabled).then_some(
-            "--replication-cert-file is given, but nothing is encrypted: use --replication-tls-mode verify-identity",
+            "--replication-cert-file is given, but TLS is disabled; use --replication-tls-mode verify-identity",
         )
     }
 
-    /// What is asked for; nothing where no option says anything.
+    /// The requested TLS settings, or `None` if no option sets any.
     pub(crate) fn tls(&self) -> Option<ChannelTls> {
         let certificate = self.cert_file.clone().zip(self.key_file.clone());
         (self.mode.is_some() || certificate.is_some()).then(|| ChannelTls {
@@ -177,18 +180,19 @@ impl Replication {
 
 /// The accounts of the controllers, the replicas and the sidecars.
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Accounts of the group (ROLE is controllers, replication or sidecar)")]
+#[command(next_help_heading = "Group accounts (ROLE is controllers, replication or sidecar)")]
 pub(crate) struct Accounts {
-    /// The Secret that an account's programs have their password from: entry password, and username unless it is the usual one.
-    #[arg(long = "account", value_name = "ROLE=[NAMESPACE/]SECRET", value_parser = secret_of_role)]
+    /// Secret with an account's credentials: the key password, and the key username unless the default name is used.
+    #[arg(long = "account", value_name = "ROLE=[NAMESPACE/]SECRET", value_parser = parse_role_secret)]
     pub(crate) secrets: Vec<(Role, String)>,
-    /// A file with an account's password.
-    #[arg(long = "account-file", value_name = "ROLE=FILE", value_parser = of_role)]
+    /// File with an account's password.
+    #[arg(long = "account-file", value_name = "ROLE=FILE", value_parser = parse_role_value)]
     pub(crate) files: Vec<(Role, String)>,
-    /// An account's user name. Default: bloodraven, replication and fence.
-    #[arg(long = "account-name", value_name = "ROLE=USER", value_parser = of_role)]
+    /// User name of an account. Defaults: bloodraven, replication and fence.
+    #[arg(long = "account-name", value_name = "ROLE=USER", value_parser = parse_role_value)]
     pub(crate) names: Vec<(Role, String)>,
-    /// From where an account logs in, as in 'user'@'HOST', for one role or all. Default: any address, '%'; for sidecars their server's own machine.
+    /// Host part of an account, as in 'user'@'HOST', for one role or for all. Default: '%' (any host); for sidecars,
+    /// the server's own host.
     #[arg(long, value_name = "[ROLE=]HOST", value_parser = from)]
     pub(crate) from: Vec<(Option<Role>, String)>,
 }
@@ -196,19 +200,19 @@ pub(crate) struct Accounts {
 fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() && !value.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        Some(_) | None => Err("write it as NAME=VALUE".to_owned()),
+        Some(_) | None => Err("expected NAME=VALUE".to_owned()),
     }
 }
 
-fn of_role(text: &str) -> Result<(Role, String), String> {
+fn parse_role_value(text: &str) -> Result<(Role, String), String> {
     let (key, value) = pair(text)?;
     let role = Role::ALL.into_iter().find(|role| role.as_str() == key);
-    let role = role.ok_or_else(|| format!("{key:?} is no role: write controllers, replication or sidecar"))?;
+    let role = role.ok_or_else(|| format!("unknown role {key:?}; expected controllers, replication or sidecar"))?;
     Ok((role, value))
 }
 
-fn secret_of_role(text: &str) -> Result<(Role, String), String> {
-    let (role, name) = of_role(text)?;
+fn parse_role_secret(text: &str) -> Result<(Role, String), String> {
+    let (role, name) = parse_role_value(text)?;
     secret(&name).map(|name| (role, name))
 }
 
@@ -219,19 +223,19 @@ fn secret(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-fn on_host(text: &str) -> Result<String, String> {
+fn parse_absolute_path(text: &str) -> Result<String, String> {
     if text.starts_with('/') {
         Ok(text.to_owned())
     } else {
-        Err("write the whole path that the file has on the hosts of the MySQL servers".to_owned())
+        Err("must be an absolute path on the MySQL hosts".to_owned())
     }
 }
 
 fn from(text: &str) -> Result<(Option<Role>, String), String> {
     if text.contains('=') {
-        of_role(text).map(|(role, host)| (Some(role), host))
+        parse_role_value(text).map(|(role, host)| (Some(role), host))
     } else if text.is_empty() {
-        Err("it is empty; write % for any address".to_owned())
+        Err("must not be empty; use % for any host".to_owned())
     } else {
         Ok((None, text.to_owned()))
     }
@@ -249,7 +253,7 @@ mod tests {
         Arguments::try_parse_from(words).map_err(|error| error.to_string())
     }
 
-    /// Accounts and addresses are read as people write them, for one role or for all.
+    /// Accounts and addresses are parsed for one role or for all roles.
     #[test]
     fn accounts_and_addresses() {
         let words = "prepare orders --user root --account sidecar=ops/fence --from 10.% --from sidecar=127.0.0.1 --address iad=[::1]:3307";
@@ -262,10 +266,10 @@ mod tests {
         assert_eq!(options.access.address, [("iad".to_owned(), "[::1]:3307".to_owned())]);
     }
 
-    /// What cannot be meant is refused with the words that can.
+    /// Invalid arguments are rejected with a message that shows the valid form.
     #[test]
     fn refusals_name_what_to_write() {
-        for (words, told) in [
+        for (words, expected) in [
             (
                 "prepare orders --account fencer=x",
                 "controllers, replication or sidecar",
@@ -286,15 +290,16 @@ mod tests {
             ),
             (
                 "prepare orders --replication-tls-mode verify-ca --replication-ca-file ca.pem",
-                "the whole path",
+                "absolute path",
             ),
         ] {
             let refused = parse(words).unwrap_err();
-            assert!(refused.contains(told), "{words}: {refused}");
+            assert!(refused.contains(expected), "{words}: {refused}");
         }
     }
 
-    /// New followers are protected as asked; without a word the servers decide. A file that nothing would use is refused.
+    /// The replication TLS options produce the requested settings; without options, the servers decide. An unused file
+    /// is rejected.
     #[test]
     fn replication_is_protected_as_asked() {
         let replication = |words: &str| {
@@ -312,7 +317,7 @@ mod tests {
         assert_eq!(shown, r#"verify-identity by "/ca.pem", with the certificate "/c.pem""#);
         let certificate = "--replication-cert-file /c.pem --replication-key-file /k.pem";
         assert_eq!(replication(certificate).tls().unwrap().mode, TlsMode::Required);
-        for (words, told) in [
+        for (words, expected) in [
             (
                 "required --replication-ca-file /ca.pem",
                 "--replication-ca-file is given",
@@ -321,7 +326,7 @@ mod tests {
         ] {
             let problem = replication(&format!("--replication-tls-mode {words}")).problem();
             assert!(
-                problem.is_some_and(|problem| problem.contains(told)),
+                problem.is_some_and(|problem| problem.contains(expected)),
                 "{words}: {problem:?}"
             );
         }

@@ -1,4 +1,4 @@
-//! The authority that signs the certificates of a group's sidecars: the one that its controllers trust.
+//! Finds the CA that signs a group's sidecar certificates, which must be the one that its controllers trust.
 
 use anyhow::{Context, bail};
 use bloodraven_types::Group;
@@ -8,79 +8,86 @@ use super::place::{Place, entry};
 use super::trust::Trust;
 use crate::api::Server;
 
-/// The Secret of the authority, and cert-manager's Issuer that signs with it: named as by the chart.
+/// The name of the CA Secret and of the cert-manager Issuer that uses it. Matches the Helm chart.
 pub(super) const AUTHORITY: &str = "bloodraven-sidecar-authority";
-/// What is said where it cannot be found out which one the controllers trust.
-const NAME_IT: &str =
-    "which authority the controllers trust is not known; name its Secret: --authority [NAMESPACE/]SECRET";
+/// The error message if the controllers' CA cannot be determined.
+const UNKNOWN_CA_MESSAGE: &str =
+    "cannot determine which CA the controllers trust; specify its Secret: --authority [NAMESPACE/]SECRET";
 
-/// The authority that signs. Controllers that are there have one already, and would not know another.
+/// Finds the signing CA. Installed controllers already have one and would reject certificates from any other.
 pub(super) async fn authority(server: &Server, group: &Group, named: Option<&str>) -> anyhow::Result<Place> {
     let own = group.key.namespace.as_str();
     if let Some(named) = named {
         let (namespace, name) = named.split_once('/').unwrap_or((own, named));
         let place = Place::read(server, namespace, name).await?;
         if place.stored.is_none() {
-            bail!("there is no Secret {}, which --authority names", place.full_name());
+            bail!("Secret {} not found (from --authority)", place.full_name());
         }
         return Ok(place);
     }
     let here = Place::read(server, own, AUTHORITY).await?;
-    let Some(controllers) = server.controllers(own).await.context(NAME_IT)? else {
+    let Some(controllers) = server.controllers(own).await.context(UNKNOWN_CA_MESSAGE)? else {
         return Ok(here);
     };
-    let there = Place::read(server, &controllers, AUTHORITY).await.context(NAME_IT)?;
+    let there = Place::read(server, &controllers, AUTHORITY)
+        .await
+        .context(UNKNOWN_CA_MESSAGE)?;
     if let Some(trust) = Trust::of_controllers(server, &controllers).await {
         return trusted(server, &trust, here, there).await;
     }
     match (&here.stored, &there.stored) {
-        (Some(one), Some(other)) if !is_same(one, other) => bail!(
-            "Secret {} holds another authority than {} beside the controllers; name the one that they trust: --authority NAMESPACE/SECRET",
+        (Some(one), Some(other)) if !is_same_ca(one, other) => bail!(
+            "Secret {} holds a different CA than {} in the controllers' namespace; specify the one that they trust: \
+             --authority NAMESPACE/SECRET",
             here.full_name(),
             there.full_name()
         ),
         (None, None) => bail!(
-            "the controllers in namespace {controllers} have an authority that is not found; name its Secret: --authority {controllers}/SECRET"
+            "the CA of the controllers in namespace {controllers} was not found; specify its Secret: --authority \
+             {controllers}/SECRET"
         ),
         (Some(_), Some(_) | None) => Ok(here),
         (None, Some(_)) => Ok(there),
     }
 }
 
-/// The authority that running controllers trust. One under the usual name may be another's: the chart leaves it behind when a release is uninstalled.
+/// Finds the CA that the running controllers trust. A Secret with the default name may hold a different CA, because the
+/// chart leaves it behind when a release is uninstalled.
 async fn trusted(server: &Server, trust: &Trust, here: Place, there: Place) -> anyhow::Result<Place> {
     let controllers = there.namespace.clone();
-    let (mut strange, own) = (Vec::new(), here.namespace.clone());
+    let (mut mismatched, own) = (Vec::new(), here.namespace.clone());
     for place in [here, there] {
         match &place.stored {
-            Some(stored) if trust.knows(stored) => return Ok(place),
-            Some(_) => strange.push(format!("Secret {}", place.full_name())),
+            Some(stored) if trust.is_trusted(stored) => return Ok(place),
+            Some(_) => mismatched.push(format!("Secret {}", place.full_name())),
             None => {}
         }
     }
     for namespace in [&own, &controllers] {
-        if let Some(place) = trust.look_for(server, namespace).await {
+        if let Some(place) = trust.find_ca_secret(server, namespace).await {
             return Ok(place);
         }
     }
-    strange.dedup();
-    let left = if strange.is_empty() {
+    mismatched.dedup();
+    let left = if mismatched.is_empty() {
         String::new()
     } else {
         format!(
-            "; {} holds another certificate: an uninstalled release has left it behind, or it was renewed since the controllers got theirs, and is to be named",
-            strange.join(" and ")
+            "; {} holds a different certificate: either an uninstalled release left it behind, or it was renewed \
+             after the controllers got their certificate and must be specified explicitly",
+            mismatched.join(" and ")
         )
     };
     bail!(
-        "the controllers trust the authority in Secret {}, and no Secret with its key is found{left}. Name that Secret: --authority \
-         NAMESPACE/SECRET; or issue the sidecars' certificates where the authority is, and leave them out here: --certificates none",
+        "the controllers trust the CA in Secret {}, but no Secret with its private key was found{left}. Specify that \
+         Secret: --authority NAMESPACE/SECRET; or issue the sidecar certificates where the CA is and skip them here: \
+         --certificates none",
         trust.secrets.join(" or ")
     )
 }
 
-/// Whether two Secrets hold one authority: it keeps its key when it is renewed.
-fn is_same(one: &Secret, other: &Secret) -> bool {
+/// Whether two Secrets hold the same CA. Compares the keys, because a CA keeps its key when it is renewed.
+fn is_same_ca(one: &Secret, other: &Secret) -> bool {
     let key = entry(one, "tls.key");
     key.is_some() && key == entry(other, "tls.key")
 }
@@ -109,7 +116,7 @@ mod tests {
         json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "bloodraven-sidecar-authority" }, "data": { "tls.key": key } })
     }
 
-    /// The Leases by which controllers in these namespaces lead.
+    /// The leader election Leases of controllers in these namespaces.
     fn controllers(namespaces: &[&str]) -> Value {
         let lease =
             |of: &&str| json!({ "metadata": { "name": "bloodraven-topology-manager", "namespace": of }, "spec": {} });
@@ -117,7 +124,8 @@ mod tests {
         json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "LeaseList", "metadata": {}, "items": leases })
     }
 
-    /// The authority of the controllers signs, and no other is made or taken beside it: where it is not known which one that is, a human names it.
+    /// The controllers' CA is used, and no second CA is created or chosen. If it cannot be determined, the user must
+    /// specify it.
     #[tokio::test]
     async fn the_controllers_authority_signs() {
         let (one, other) = (|| secret("b25l"), || secret("b3RoZXI="));
@@ -133,7 +141,7 @@ mod tests {
                 "a misspelled name",
                 vec![(HERE, one())],
                 Some("ops/mine"),
-                "no Secret ops/mine",
+                "Secret ops/mine not found",
             ),
             (
                 "a name",
@@ -141,12 +149,17 @@ mod tests {
                 Some(of_controllers),
                 of_controllers,
             ),
-            ("no right to look", vec![unseen()], None, "name its Secret: --authority"),
+            (
+                "no permission to list",
+                vec![unseen()],
+                None,
+                "specify its Secret: --authority",
+            ),
             (
                 "the same with one here",
                 vec![unseen(), (HERE, one())],
                 None,
-                "name its Secret: --authority",
+                "specify its Secret: --authority",
             ),
             (
                 "controllers elsewhere",
@@ -164,7 +177,7 @@ mod tests {
                 "one that was left here",
                 vec![elsewhere(), (HERE, one()), (THERE, other())],
                 None,
-                "holds another authority than ops/",
+                "holds a different CA than ops/",
             ),
             (
                 "one in both places",
@@ -182,7 +195,7 @@ mod tests {
             assert!(said.contains(expected), "{name}: {said}");
         }
     }
-    /// A Secret whose entries are such certificates.
+    /// A Secret with a PEM certificate under each of these keys.
     fn certified(name: &str, entries: &[(&str, &str)]) -> Value {
         let pem = |of: &str| format!("-----BEGIN CERTIFICATE-----\n{of}\n-----END CERTIFICATE-----\n");
         let data: Vec<(String, ByteString)> = entries
@@ -193,8 +206,8 @@ mod tests {
         json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name }, "data": data })
     }
 
-    /// An authority that an uninstalled release has left under the usual name is not taken for that of the controllers that run: theirs is found
-    /// by what their pods trust, or the case is told.
+    /// A CA that an uninstalled release left under the default name is not used. The running controllers' CA is found
+    /// from the Secrets that their pods mount, or an error is returned.
     #[tokio::test]
     async fn an_authority_that_was_left_behind_signs_nothing() {
         let volumes = json!([{ "name": "sidecars", "secret": { "secretName": "prod-bloodraven-controllers" } }]);
@@ -232,7 +245,7 @@ mod tests {
             (
                 "the controllers' is nowhere",
                 vec![(THERE, left())],
-                "Secret ops/bloodraven-sidecar-authority holds another certificate",
+                "Secret ops/bloodraven-sidecar-authority holds a different certificate",
             ),
         ];
         for (name, answers, expected) in cases {

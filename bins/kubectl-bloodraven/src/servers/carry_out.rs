@@ -1,53 +1,54 @@
-//! Carries out the steps of `prepare`, one after the other, and waits where the next one would come too early.
+//! Executes the steps of `prepare` in order, and waits where the next step depends on an earlier one taking effect.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
-use bloodraven_setup::{Act, Role, Sql, Step, Table, quoted};
+use bloodraven_prerequisites::{Act, Role, Sql, Step, Table, quoted};
 use bloodraven_types::SiteName;
 use secrecy::{ExposeSecret as _, SecretString};
 
 use super::client::{Client, Refusal};
 use super::reach::value;
 
-/// How long a wait may take: for a transaction that began without a GTID, for a replica that is behind.
-const PATIENCE: Duration = Duration::from_secs(600);
-/// How long replication may take until it runs.
-const REPLICATION: Duration = Duration::from_secs(60);
-/// Pause between two looks.
-const INTERVAL: Duration = Duration::from_millis(200);
-/// How often a statement is tried while a topology manager fences the server.
-const OPENINGS: u32 = 5;
+/// How long to wait for transactions without a GTID to finish, or for a replica to catch up.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long to wait for replication to start.
+const REPLICATION_START_TIMEOUT: Duration = Duration::from_secs(60);
+/// The pause between polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The maximum number of attempts for a statement when a topology manager keeps fencing the server.
+const MAX_UNFENCE_ATTEMPTS: u32 = 5;
 /// `ER_OPTION_PREVENTS_STATEMENT`: the server is read-only.
 const READ_ONLY: u16 = 1290;
 /// `ER_PARSE_ERROR`.
-const UNKNOWN_STATEMENT: u16 = 1064;
+const PARSE_ERROR: u16 = 1064;
 
-/// Opens a server for an administrator alone. The lock is the one that a sidecar holds: while it is taken the guard does not fence.
+/// Makes a server writable for administrators only. The lock is the one that a sidecar normally holds; the guard does
+/// not fence while it is taken.
 pub(crate) const OPEN: [&str; 3] = [
     "SELECT GET_LOCK('bloodraven.lease', 0) AS taken",
     "SET GLOBAL read_only = ON",
     "SET GLOBAL super_read_only = OFF",
 ];
-/// Fences it again.
+/// Fences the server again and releases the lock.
 pub(crate) const CLOSE: [&str; 2] = ["SET GLOBAL super_read_only = ON", "DO RELEASE_LOCK('bloodraven.lease')"];
-/// The binary log of the session: statements for one server alone leave nothing in it.
+/// Disables binary logging for the session, so that statements meant for one server are not replicated.
 pub(crate) const UNLOGGED: &str = "SET SESSION sql_log_bin = 0";
 const LOGGED: &str = "SET SESSION sql_log_bin = 1";
 
-/// What the steps act on.
+/// The context in which steps are executed.
 pub(crate) struct Work<'a> {
     /// A session with each server.
     pub(crate) client: &'a mut Client,
     /// The passwords of the accounts.
     pub(crate) passwords: &'a BTreeMap<Role, SecretString>,
-    /// For how long writes are watched for what GTIDs forbid.
+    /// How long to watch for statements that violate GTID consistency.
     pub(crate) watch: Duration,
 }
 
 impl Work<'_> {
-    /// Carries out one step.
+    /// Executes one step.
     pub(crate) async fn carry_out(&mut self, step: &Step) -> anyhow::Result<()> {
         let site = &step.site;
         match &step.act {
@@ -72,7 +73,8 @@ impl Work<'_> {
         answer.map_err(|refusal| anyhow!("{text:?} at {site}: {refusal}"))
     }
 
-    /// Sends a statement. Its errors show it without passwords; that of a syntax error, which quotes it, is left out.
+    /// Executes a statement. Errors show it without passwords. The server's message for a syntax error is omitted,
+    /// because it quotes the statement.
     async fn run(&mut self, site: &SiteName, sql: &Sql) -> Result<(), Failed> {
         let passwords = self.passwords;
         let text = sql.text(|role| passwords.get(&role).map(|secret| secret.expose_secret().to_owned()));
@@ -81,9 +83,9 @@ impl Work<'_> {
         match self.client.ask(site.as_str(), &text).await.map_err(Failed::other)? {
             Ok(_) => Ok(()),
             Err(Refusal {
-                code: Some(UNKNOWN_STATEMENT),
+                code: Some(PARSE_ERROR),
                 ..
-            }) => Err(Failed::other(anyhow!("{site} does not understand {shown}"))),
+            }) => Err(Failed::other(anyhow!("{site} reported a syntax error in {shown}"))),
             Err(refusal) => Err(Failed {
                 is_fenced: refusal.code == Some(READ_ONLY),
                 error: anyhow!("{shown} at {site}: {refusal}"),
@@ -98,16 +100,16 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// Whatever happens in between, the server is fenced again before an error is told.
+    /// Executes statements on a temporarily unfenced server. The server is fenced again before any error is returned.
     async fn run_opened(&mut self, site: &SiteName, statements: &[Sql]) -> anyhow::Result<()> {
-        let [lock, others_out, open] = OPEN;
+        let [lock, set_read_only, open] = OPEN;
         self.ask(site, UNLOGGED).await?;
         let taken = self.ask(site, lock).await?;
         if value(&taken, "taken").as_deref() != Some("1") {
-            bail!("a sidecar has begun to hold its lock on {site}: run this again");
+            bail!("a sidecar now holds its lock on {site}; run prepare again");
         }
-        self.ask(site, others_out).await?;
-        // An answer that is lost says nothing of the server: it is fenced again all the same.
+        self.ask(site, set_read_only).await?;
+        // A lost response does not show whether the server was unfenced, so fence it again in either case.
         let mut outcome = self.ask(site, open).await.map(drop);
         for sql in statements {
             if outcome.is_err() {
@@ -118,15 +120,16 @@ impl Work<'_> {
         for text in CLOSE {
             let closed = self.ask(site, text).await;
             closed.with_context(|| {
-                format!("{site} refuses only applications now, not administrators; run there: {text}")
+                format!("{site} may still be writable for administrators (but not for applications); run there: {text}")
             })?;
         }
         outcome
     }
 
-    /// A topology manager fences the server as soon as it sees that it is open.
+    /// Executes a statement and unfences again if needed, because a topology manager fences the server as soon as it
+    /// finds it writable.
     async fn run_reopening(&mut self, site: &SiteName, sql: &Sql, open: &str) -> anyhow::Result<()> {
-        for _ in 1..OPENINGS {
+        for _ in 1..MAX_UNFENCE_ATTEMPTS {
             match self.run(site, sql).await {
                 Ok(()) => return Ok(()),
                 Err(failed) if failed.is_fenced => drop(self.ask(site, open).await?),
@@ -140,11 +143,11 @@ impl Work<'_> {
         let began = self
             .ask(site, "SELECT NOW(6) AS began, @@GLOBAL.performance_schema AS visible")
             .await?;
-        println!("      for {:?}, while applications write as usual", self.watch);
+        println!("      watching for {:?}; applications can write as usual", self.watch);
         tokio::time::sleep(self.watch).await;
         if value(&began, "visible").as_deref() == Some("0") {
             println!(
-                "      the performance schema is off: look for \"violates GTID consistency\" in the error log of {site}"
+                "      the performance schema is off; search the error log of {site} for \"violates GTID consistency\""
             );
             return Ok(());
         }
@@ -159,17 +162,18 @@ impl Work<'_> {
             )
             .await?;
         let rows = found.into_iter().next().unwrap_or_default();
-        let told: Vec<String> = rows
+        let violations: Vec<String> = rows
             .iter()
             .filter_map(|row| row.get("data").cloned().flatten())
             .collect();
-        if told.is_empty() {
+        if violations.is_empty() {
             return Ok(());
         }
         bail!(
-            "applications send what GTIDs forbid, and it would be refused from now on. Nothing is refused yet (enforce_gtid_consistency is \
-             WARN); change the applications and run this again. At {site}: {}",
-            told.join("; ")
+            "applications run statements that violate GTID consistency and would fail once it is enforced. Nothing is \
+             rejected yet (enforce_gtid_consistency is WARN); fix the applications and run prepare again. On {site}: \
+             {}",
+            violations.join("; ")
         )
     }
 
@@ -183,17 +187,18 @@ impl Work<'_> {
             if count == "0" {
                 return Ok(());
             }
-            if started.elapsed() > PATIENCE {
+            if started.elapsed() > WAIT_TIMEOUT {
                 bail!(
-                    "{count} transactions at {site} began without a GTID and have not ended; end their sessions and run this again"
+                    "{count} transactions without a GTID are still running on {site}; kill their sessions and run \
+                     prepare again"
                 );
             }
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     async fn await_applied(&mut self, site: &SiteName, source: &SiteName, channel: &str) -> anyhow::Result<()> {
-        // The second name is that of releases before 8.2.
+        // `SHOW MASTER STATUS` is the statement's name before MySQL 8.2.
         let status = match self.client.ask(source.as_str(), "SHOW BINARY LOG STATUS").await? {
             Ok(status) => status,
             Err(_) => self.ask(source, "SHOW MASTER STATUS").await?,
@@ -211,12 +216,13 @@ impl Work<'_> {
         loop {
             match value(&self.ask(site, &text).await?, "waited").as_deref() {
                 None => bail!(
-                    "{site} does not apply what it gets from {source}: see SHOW REPLICA STATUS there, and run this again"
+                    "{site} is not applying transactions from {source}; check SHOW REPLICA STATUS there and run \
+                     prepare again"
                 ),
-                // It had waited for as long as it was told to.
-                Some("-1") if started.elapsed() > PATIENCE => {
+                // -1 means that `SOURCE_POS_WAIT` timed out.
+                Some("-1") if started.elapsed() > WAIT_TIMEOUT => {
                     bail!(
-                        "{site} is behind {source} for longer than {PATIENCE:?}; run this again when it has caught up"
+                        "{site} did not catch up with {source} within {WAIT_TIMEOUT:?}; run prepare again when it has"
                     )
                 }
                 Some("-1") => {}
@@ -229,21 +235,21 @@ impl Work<'_> {
         let started = Instant::now();
         loop {
             let status = self.ask(site, "SHOW REPLICA STATUS").await?;
-            let said = |name: &str| value(&status, name).unwrap_or_default();
-            let error = format!("{}{}", said("last_io_error"), said("last_sql_error"));
-            if said("replica_io_running") == "Yes" && said("replica_sql_running") == "Yes" {
+            let column = |name: &str| value(&status, name).unwrap_or_default();
+            let error = format!("{}{}", column("last_io_error"), column("last_sql_error"));
+            if column("replica_io_running") == "Yes" && column("replica_sql_running") == "Yes" {
                 return Ok(());
             }
-            let has_stopped = said("replica_io_running") == "No" || said("replica_sql_running") == "No";
-            if has_stopped && !error.is_empty() || started.elapsed() > REPLICATION {
-                bail!("{site} does not replicate: {error}");
+            let has_stopped = column("replica_io_running") == "No" || column("replica_sql_running") == "No";
+            if has_stopped && !error.is_empty() || started.elapsed() > REPLICATION_START_TIMEOUT {
+                bail!("{site} is not replicating: {error}");
             }
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-/// Why a statement was not carried out.
+/// A failed statement.
 struct Failed {
     is_fenced: bool,
     error: anyhow::Error,

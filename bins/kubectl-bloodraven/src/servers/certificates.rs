@@ -1,14 +1,14 @@
-//! The certificates by which the sidecars of a group and the controllers know each other: as Secrets, or as objects that have cert-manager
-//! make them.
+//! Plans the certificates with which a group's sidecars and controllers authenticate each other, as Secrets or as
+//! cert-manager objects.
 //!
 //! ```text
-//! Secrets that are there ─► the client judges and signs ─► objects: shown, then written
+//! existing Secrets ─► the MySQL client checks and signs ─► objects are printed, then written
 //! ```
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
-use bloodraven_setup::wire::{Certified, Issue, Made, Order, Outcome, Wanted};
+use bloodraven_prerequisites::wire::{Certified, Issue, Made, Order, Outcome, Wanted};
 use bloodraven_types::{Group, names};
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
@@ -23,31 +23,32 @@ use super::reach::Sites;
 use crate::api::Server;
 use crate::clock;
 
-/// The controllers' Secret. The chart takes it by `certificates.existingSecret`.
+/// The controllers' Secret, which the chart accepts as `certificates.existingSecret`.
 const CONTROLLERS: &str = "bloodraven-controllers";
-/// Marks what this program has made.
+/// The label on objects that this plugin created.
 const MANAGER: (&str, &str) = ("app.kubernetes.io/managed-by", "kubectl-bloodraven");
-/// What stands in the place of a key.
-const LEFT_OUT: &str = "(left out)";
+/// The placeholder for a private key in printed objects.
+const REDACTED: &str = "(redacted)";
 
-/// Objects that are to be written. There are keys in them, so nothing shows them as they are.
+/// The objects to write. They contain private keys, so this type does not implement `Debug`.
 #[derive(Default)]
 pub(crate) struct Planned {
     objects: Vec<Object>,
-    /// What is left to a human.
+    /// Problems that need manual action.
     notes: Vec<String>,
 }
 
 struct Object {
-    /// Why it is written.
+    /// The reason for writing the object.
     why: String,
-    /// The whole object, its keys in `stringData`.
+    /// The whole object, with private keys in `stringData`.
     content: Value,
-    /// The version that it replaces; none for an object that is not there.
-    over: Option<String>,
+    /// The resource version to replace, or `None` to create the object.
+    replaces_version: Option<String>,
 }
 
-/// What is missing or ends soon. What keeps this from being found out keeps nothing else from being done.
+/// Plans the certificates that are missing or expire soon. An error becomes a note, so that it does not block the rest
+/// of `prepare`.
 pub(crate) async fn plan(server: &Server, group: &Group, options: &Prepare, sites: &mut Sites) -> Planned {
     if !group.spec.write_lease.enabled || options.certificates == Certificates::None {
         return Planned::default();
@@ -69,20 +70,23 @@ async fn planned(server: &Server, group: &Group, options: &Prepare, sites: &mut 
     let present = authority.stored.as_ref().and_then(certified);
     if authority.stored.is_some() && present.is_none() {
         bail!(
-            "Secret {} has no tls.crt and tls.key of an authority",
+            "Secret {} does not contain a CA (tls.crt and tls.key)",
             authority.full_name()
         );
     }
     let is_own = authority.stored.as_ref().is_none_or(is_own);
     let mut all = wanted;
     if is_own {
-        // Where the authority is not ours, nor is the controllers' certificate.
+        // The plugin manages the controllers' certificate only if it also manages the CA.
         let place = Place::read(server, &authority.namespace, CONTROLLERS).await?;
         all.push((names::CONTROLLER_CERTIFICATE.to_owned(), place));
     }
-    let mut asked: Vec<Wanted> = all.iter().map(|(name, place)| ordered(name, place)).collect();
-    // One that is not ours is not renewed here: how long it lasts is asked for with the rest.
-    asked.extend((!is_own).then(|| ordered(&authority.name, &authority)));
+    let mut asked: Vec<Wanted> = all
+        .iter()
+        .map(|(name, place)| certificate_request(name, place))
+        .collect();
+    // An external CA is not renewed here, but it is included so that its expiry is checked.
+    asked.extend((!is_own).then(|| certificate_request(&authority.name, &authority)));
     let order = Order {
         now: clock::now(),
         authority: present,
@@ -93,22 +97,23 @@ async fn planned(server: &Server, group: &Group, options: &Prepare, sites: &mut 
     let mut planned = Planned::default();
     if !is_own && let Some(Outcome::Left(ends)) = issue.certificates.pop() {
         planned.notes.push(format!(
-            "Secret {} has the authority that signs them: {ends}, and whatever it has signed with it. Renew it where it comes from, delete the \
-             Secrets with its certificates, and run this again",
+            "Secret {} holds the signing CA: {ends}, and so does every certificate that it signed. Renew it at its \
+             source, delete the Secrets with its certificates, and run prepare again",
             authority.full_name()
         ));
     }
     let by_manager = options.certificates == Certificates::CertManager;
-    let to_manager = planned.take_in(issue, &authority, all, by_manager);
+    let to_manager = planned.record_issue(issue, &authority, all, by_manager);
     if !to_manager.is_empty() {
-        let missing = left_to_manager(server, group, &authority, &to_manager).await?;
+        let missing = missing_cert_manager_objects(server, group, &authority, &to_manager).await?;
         planned.objects.extend(missing);
     }
     Ok(planned)
 }
 
-/// A Secret that is there is shown as it is, whatever it lacks, so that it is not taken for one that is missing.
-fn ordered(name: &str, place: &Place) -> Wanted {
+/// Builds the request for one certificate. An existing Secret is passed on even if it is incomplete, so that it is not
+/// mistaken for a missing one.
+fn certificate_request(name: &str, place: &Place) -> Wanted {
     let present = |stored: &Secret| {
         let text = |key: &str| entry(stored, key).unwrap_or_default();
         let certified = Certified {
@@ -123,8 +128,8 @@ fn ordered(name: &str, place: &Place) -> Wanted {
     }
 }
 
-/// The objects that cert-manager lacks.
-async fn left_to_manager(
+/// The cert-manager objects that do not exist yet.
+async fn missing_cert_manager_objects(
     server: &Server,
     group: &Group,
     authority: &Place,
@@ -132,27 +137,27 @@ async fn left_to_manager(
 ) -> anyhow::Result<Vec<Object>> {
     if authority.namespace != group.key.namespace {
         bail!(
-            "cert-manager signs with an authority of the group's own namespace, and {} is in another",
+            "cert-manager needs a CA in the group's namespace, but {} is in another",
             authority.full_name()
         );
     }
     let mut missing = Vec::new();
-    for object in managed(&group.key.namespace, &authority.name, all) {
-        if !object.is_there(server).await? {
+    for object in cert_manager_objects(&group.key.namespace, &authority.name, all) {
+        if !object.exists(server).await? {
             missing.push(object);
         }
     }
     Ok(missing)
 }
 
-/// The names of the sites' sidecars with their Secrets.
+/// The certificate name and the Secret of each sidecar whose certificate the plugin manages.
 async fn wanted(server: &Server, group: &Group, sites: &Sites) -> anyhow::Result<Vec<(String, Place)>> {
     let (of, namespace) = (&group.key.name, &group.key.namespace);
     let mut wanted = Vec::new();
     for site in &group.spec.sites {
         let place = Place::read(server, namespace, &format!("{of}-{}-sidecar", site.name)).await?;
         let runs = sites.facts.get(&site.name).is_some_and(|facts| facts.has_sidecar);
-        if !place.is_passed_over(server, runs).await? {
+        if !place.has_external_certificate(server, runs).await? {
             wanted.push((names::sidecar_certificate(&group.key, &site.name), place));
         }
     }
@@ -160,7 +165,7 @@ async fn wanted(server: &Server, group: &Group, sites: &Sites) -> anyhow::Result
 }
 
 impl Place {
-    /// The Secret with what was made, and with who is trusted beside it.
+    /// Builds the Secret for a new certificate, with the trusted CA certificate if one is given.
     fn secret(&self, made: Made, trusted: Option<&str>) -> Object {
         let Certified { certificate, key } = made.certified;
         let mut entries = BTreeMap::from([("tls.crt", certificate), ("tls.key", key)]);
@@ -169,7 +174,7 @@ impl Place {
         let kind = self.stored.as_ref().and_then(|stored| stored.type_.clone());
         Object {
             why: made.why,
-            over: self.stored.as_ref().and_then(version),
+            replaces_version: self.stored.as_ref().and_then(version),
             content: json!({
                 "apiVersion": "v1",
                 "kind": "Secret",
@@ -195,11 +200,11 @@ fn certified(secret: &Secret) -> Option<Certified> {
     })
 }
 
-/// What has cert-manager sign with the authority, and renew by itself.
-fn managed(namespace: &str, authority: &str, wanted: &[(String, Place)]) -> Vec<Object> {
+/// Builds the cert-manager Issuer for the CA, and a Certificate for each name.
+fn cert_manager_objects(namespace: &str, authority: &str, wanted: &[(String, Place)]) -> Vec<Object> {
     let object = |kind: &str, name: &str, spec: Value| Object {
-        why: "there is none".to_owned(),
-        over: None,
+        why: "does not exist".to_owned(),
+        replaces_version: None,
         content: json!({
             "apiVersion": "cert-manager.io/v1",
             "kind": kind,
@@ -223,8 +228,8 @@ fn managed(namespace: &str, authority: &str, wanted: &[(String, Place)]) -> Vec<
 }
 
 impl Planned {
-    /// Takes in what the client says of each Secret, and gives those that are cert-manager's to fill.
-    fn take_in(
+    /// Records the client's outcome for each Secret, and returns the Secrets that cert-manager should fill.
+    fn record_issue(
         &mut self,
         issue: Issue,
         authority: &Place,
@@ -237,7 +242,7 @@ impl Planned {
         for ((name, place), outcome) in all.into_iter().zip(issue.certificates) {
             match outcome {
                 Outcome::Left(why) => self.notes.push(format!(
-                    "Secret {} stays as it is: {why}; if nothing needs it any more, delete it and run this again",
+                    "Secret {} was not changed: {why}; if it is no longer needed, delete it and run prepare again",
                     place.full_name()
                 )),
                 Outcome::Sound | Outcome::Made(_) if by_manager => to_manager.push((name, place)),
@@ -248,16 +253,16 @@ impl Planned {
         to_manager
     }
 
-    /// Whether nothing is to be written.
+    /// Whether there are no objects to write.
     pub(crate) fn is_empty(&self) -> bool {
         self.objects.is_empty()
     }
 
-    /// A line for each object, or all of it but the keys.
+    /// Renders one line per object and, if `whole` is set, the objects without their private keys.
     pub(crate) fn shown(&self, whole: bool) -> anyhow::Result<String> {
         let mut text = String::new();
         if !self.is_empty() {
-            text.push_str("\ncertificates of the sidecars, of which these are made:\n");
+            text.push_str("\nsidecar certificate objects to write:\n");
         }
         for object in &self.objects {
             text.push_str(&format!("  {}: {}\n", object.title(), object.why));
@@ -266,21 +271,24 @@ impl Planned {
             text.push_str(&format!("---\n{}", serde_saphyr::to_string(&object.without_key())?));
         }
         for note in &self.notes {
-            text.push_str(&format!("\nleft to you about the sidecars' certificates: {note}\n"));
+            text.push_str(&format!(
+                "\nmanual action needed for the sidecar certificates: {note}\n"
+            ));
         }
         Ok(text)
     }
 
-    /// Writes them, and says whether all are there: who may not write Secrets prepares the servers all the same. Nothing is written behind one that
-    /// could not be, which may be the authority of the rest.
+    /// Writes the objects and returns whether all were written. A failure is not an error, so that a user who may not
+    /// write Secrets can still prepare the servers. Stops at the first failure, because that object may be the CA of
+    /// the rest.
     pub(crate) async fn apply(&self, server: &Server) -> bool {
         for object in &self.objects {
             let title = object.title();
             if let Err(error) = object.write(server).await {
-                eprintln!("{title} was not made; running this again goes on from there: {error:#}");
+                eprintln!("{title} was not written; running prepare again resumes from here: {error:#}");
                 return false;
             }
-            println!("made {title}");
+            println!("wrote {title}");
         }
         true
     }
@@ -306,7 +314,7 @@ impl Object {
     fn without_key(&self) -> Value {
         let mut content = self.content.clone();
         if let Some(key) = content.pointer_mut("/stringData/tls.key") {
-            *key = json!(LEFT_OUT);
+            *key = json!(REDACTED);
         }
         content
     }
@@ -323,19 +331,20 @@ impl Object {
         Api::namespaced_with(server.client(), self.text("/metadata/namespace"), &resource)
     }
 
-    async fn is_there(&self, server: &Server) -> anyhow::Result<bool> {
+    async fn exists(&self, server: &Server) -> anyhow::Result<bool> {
         let found = self.api(server).get_opt(self.text("/metadata/name")).await;
         Ok(found.with_context(|| format!("reading {}", self.title()))?.is_some())
     }
 
-    /// What replaces the entries of the version that was judged. All else of the object stays as it is.
-    fn change(&self, over: &str) -> Value {
-        json!({ "metadata": { "resourceVersion": over }, "stringData": self.content.pointer("/stringData") })
+    /// A patch that replaces the Secret's data, conditional on the version that was checked. Other fields are
+    /// unchanged.
+    fn change(&self, replaces_version: &str) -> Value {
+        json!({ "metadata": { "resourceVersion": replaces_version }, "stringData": self.content.pointer("/stringData") })
     }
 
     async fn write(&self, server: &Server) -> anyhow::Result<()> {
         let (api, manager) = (self.api(server), Some(MANAGER.1.to_owned()));
-        let written = match &self.over {
+        let written = match &self.replaces_version {
             None => {
                 let params = PostParams {
                     field_manager: manager,
@@ -344,20 +353,20 @@ impl Object {
                 let object: DynamicObject = serde_json::from_value(self.content.clone())?;
                 api.create(&params, &object).await
             }
-            Some(over) => {
+            Some(replaces_version) => {
                 let params = PatchParams {
                     field_manager: manager,
                     ..PatchParams::default()
                 };
-                let change = Patch::Merge(self.change(over));
+                let change = Patch::Merge(self.change(replaces_version));
                 api.patch(self.text("/metadata/name"), &params, &change).await
             }
         };
         match written {
             Ok(_) => Ok(()),
-            Err(kube::Error::Api(status)) if status.is_not_found() && self.over.is_none() => {
+            Err(kube::Error::Api(status)) if status.is_not_found() && self.replaces_version.is_none() => {
                 bail!(
-                    "the API server knows no {}; is cert-manager installed?",
+                    "the API server has no {} CRD; is cert-manager installed?",
                     self.text("/kind")
                 )
             }
@@ -384,7 +393,7 @@ mod tests {
 
     fn made() -> Made {
         Made {
-            why: "there is none".to_owned(),
+            why: "does not exist".to_owned(),
             certified: Certified {
                 certificate: "a certificate".to_owned(),
                 key: "a secret key".to_owned(),
@@ -392,7 +401,7 @@ mod tests {
         }
     }
 
-    /// What is printed has everything but the key, which only the API server is given.
+    /// The printed object has everything except the private key, which is sent only to the API server.
     #[test]
     fn keys_are_not_shown() {
         let planned = Planned {
@@ -405,7 +414,7 @@ mod tests {
             "a certificate",
             "an authority",
             "kubernetes.io/tls",
-            LEFT_OUT,
+            REDACTED,
         ] {
             assert!(shown.contains(words), "{words}: {shown}");
         }
@@ -414,7 +423,7 @@ mod tests {
         assert!(!planned.shown(false).unwrap().contains("a certificate"));
     }
 
-    /// A Secret that is there keeps its type and labels, and is replaced only in the version that was judged.
+    /// An existing Secret keeps its type and labels, and is updated only if it has not changed since it was checked.
     #[test]
     fn a_secret_that_is_there_is_renewed_in_place() {
         let stored = Secret {
@@ -426,27 +435,31 @@ mod tests {
             ..Secret::default()
         };
         let object = place(Some(stored)).secret(made(), Some("an authority"));
-        assert_eq!(object.over.as_deref(), Some("7"));
+        assert_eq!(object.replaces_version.as_deref(), Some("7"));
         let change = object.change("7");
         assert_eq!(change["metadata"], json!({ "resourceVersion": "7" }));
         assert_eq!(change["stringData"]["ca.crt"], "an authority");
         assert_eq!(object.text("/type"), "Opaque");
     }
 
-    /// What our authority has not signed is replaced neither here nor by cert-manager. A Secret that lacks something is there all the same.
+    /// A certificate from another CA is not replaced, by the plugin or by cert-manager. An incomplete Secret still
+    /// counts as existing.
     #[test]
     fn what_is_not_ours_stays() {
         for (by_manager, expected) in [(false, (vec![], 1)), (true, (vec!["pdx"], 0))] {
             let secret = |site: &str| (site.to_owned(), place(Some(Secret::default())));
             let all: Vec<(String, Place)> = ["iad", "pdx"].map(secret).into();
-            assert!(all.iter().all(|(name, place)| ordered(name, place).present.is_some()));
+            assert!(
+                all.iter()
+                    .all(|(name, place)| certificate_request(name, place).present.is_some())
+            );
             let issue = Issue {
                 authority: None,
                 trusted: String::new(),
                 certificates: vec![Outcome::Left("another has signed it".to_owned()), Outcome::Made(made())],
             };
             let mut planned = Planned::default();
-            let to_manager = planned.take_in(issue, &place(None), all, by_manager);
+            let to_manager = planned.record_issue(issue, &place(None), all, by_manager);
             let to_manager = to_manager.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>();
             assert_eq!((to_manager, planned.objects.len()), expected);
             assert!(
@@ -457,7 +470,7 @@ mod tests {
         }
     }
 
-    /// A Secret that may not be written is told, and is no error that would keep the servers from being prepared.
+    /// A forbidden Secret write is reported, but does not stop the servers from being prepared.
     #[tokio::test]
     async fn who_may_not_write_secrets_goes_on() {
         let planned = Planned {
@@ -471,11 +484,12 @@ mod tests {
         }
     }
 
-    /// cert-manager is given the authority, and for each name a Certificate that fills the Secret that the sidecar reads.
+    /// cert-manager gets an Issuer for the CA, and for each name a Certificate that fills the Secret that the sidecar
+    /// reads.
     #[test]
     fn cert_manager_fills_the_same_secrets() {
         let wanted = [("iad.orders.shop.sidecar.bloodraven".to_owned(), place(None))];
-        let objects = managed("shop", AUTHORITY, &wanted);
+        let objects = cert_manager_objects("shop", AUTHORITY, &wanted);
         let titles: Vec<String> = objects.iter().map(Object::title).collect();
         assert_eq!(
             titles,

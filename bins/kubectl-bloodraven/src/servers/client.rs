@@ -1,18 +1,18 @@
-//! The plugin's MySQL client: a program of its own, which is started beside the plugin and asked by lines.
+//! The plugin's MySQL client: a separate binary that runs as a child process and speaks a line-based protocol.
 
 use std::path::PathBuf;
 use std::process::Stdio;
 
 use anyhow::{Context, anyhow, bail};
-use bloodraven_setup::Table;
-use bloodraven_setup::wire::{Issue, Order, PROTOCOL, Reply, Request, Target, Text};
+use bloodraven_prerequisites::Table;
+use bloodraven_prerequisites::wire::{Issue, Order, PROTOCOL, Reply, Request, Target, Text};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-/// The program's name.
+/// The name of the client binary.
 const PROGRAM: &str = "kubectl-bloodraven-mysql";
 
-/// The running client. It ends with this value, and its sessions with it.
+/// The running client. Dropping it kills the process and closes its sessions.
 #[derive(Debug)]
 pub(crate) struct Client {
     questions: ChildStdin,
@@ -20,26 +20,26 @@ pub(crate) struct Client {
     _process: Child,
 }
 
-/// Why a server did not do what it was asked.
+/// The reason why a connection or a statement failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
-    /// The server's error number; nothing when it did not answer.
+    /// The MySQL error number, or `None` if the server did not respond.
     pub(crate) code: Option<u16>,
-    /// What it says, and what to do about it.
+    /// The error message, with a hint for fixing it.
     pub(crate) detail: String,
 }
 
 impl std::fmt::Display for Refusal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.code {
-            Some(code) => write!(f, "it refuses with {code}: {}", self.detail),
-            None => write!(f, "it does not answer: {}", self.detail),
+            Some(code) => write!(f, "MySQL error {code}: {}", self.detail),
+            None => write!(f, "no response: {}", self.detail),
         }
     }
 }
 
 impl Client {
-    /// Starts the program, from beside this one or from `PATH`.
+    /// Starts the client from the plugin's own directory or from `PATH`.
     pub(crate) async fn start() -> anyhow::Result<Self> {
         let started = Command::new(program())
             .stdin(Stdio::piped())
@@ -49,8 +49,8 @@ impl Client {
         let mut process = started.map_err(|error| {
             if error.kind() == std::io::ErrorKind::NotFound {
                 anyhow!(
-                    "{PROGRAM} is not installed, the part of this plugin that talks to MySQL; install it from where the plugin came from \
-                     (cargo install --profile plugin --git URL {PROGRAM}), into a folder on PATH"
+                    "{PROGRAM}, the plugin's MySQL client, is not installed; install it from the same source as the \
+                     plugin (cargo install --profile plugin --git URL {PROGRAM}) into a directory on PATH"
                 )
             } else {
                 anyhow!(error).context(format!("starting {PROGRAM}"))
@@ -64,34 +64,34 @@ impl Client {
             _process: process,
         };
         if client.line().await? != PROTOCOL.to_string() {
-            bail!("{PROGRAM} is of another release than this plugin; install both from the same one");
+            bail!("{PROGRAM} is from a different release than this plugin; install both from the same release");
         }
         Ok(client)
     }
 
-    /// Opens a session under a name.
+    /// Opens a named session.
     pub(crate) async fn connect(&mut self, session: &str, login: Target) -> anyhow::Result<Result<(), Refusal>> {
         let session = session.to_owned();
         Ok(self.send(&Request::Connect { session, login }).await?.map(drop))
     }
 
-    /// Sends statements, and reads what each gives.
+    /// Executes statements and returns the result set of each.
     pub(crate) async fn ask(&mut self, session: &str, text: &str) -> anyhow::Result<Result<Vec<Table>, Refusal>> {
         let (session, text) = (session.to_owned(), Text(text.to_owned()));
         self.send(&Request::Ask { session, text }).await
     }
 
-    /// Ends a session.
+    /// Closes a session.
     pub(crate) async fn close(&mut self, session: &str) -> anyhow::Result<()> {
         let session = session.to_owned();
         self.send(&Request::Close { session }).await.map(drop)
     }
 
-    /// Has certificates made.
+    /// Asks the client to issue certificates.
     pub(crate) async fn certify(&mut self, order: Order) -> anyhow::Result<Issue> {
         match self.exchange(&Request::Certify(order)).await? {
             Reply::Certified(issue) => issue.map_err(anyhow::Error::msg),
-            Reply::Done(_) | Reply::Refused { .. } | Reply::Silent(_) => bail!("{PROGRAM} gives another answer"),
+            Reply::Done(_) | Reply::Refused { .. } | Reply::Silent(_) => bail!("unexpected response from {PROGRAM}"),
         }
     }
 
@@ -103,7 +103,7 @@ impl Client {
                 detail,
             }),
             Reply::Silent(detail) => Err(Refusal { code: None, detail }),
-            Reply::Certified(_) => bail!("{PROGRAM} gives another answer"),
+            Reply::Certified(_) => bail!("unexpected response from {PROGRAM}"),
         })
     }
 
@@ -114,17 +114,17 @@ impl Client {
             self.questions.write_all(&line).await?;
             self.questions.flush().await
         };
-        sent.await.with_context(|| format!("{PROGRAM} has ended"))?;
+        sent.await.with_context(|| format!("{PROGRAM} has exited"))?;
         let answer = self.line().await?;
-        // The error of a line that cannot be read may quote it, and there may be a key in it.
-        serde_json::from_str(&answer).map_err(|_| anyhow!("an answer of {PROGRAM} cannot be read"))
+        // Drop the parse error, because it may quote the line, which may contain a private key.
+        serde_json::from_str(&answer).map_err(|_| anyhow!("cannot parse a response from {PROGRAM}"))
     }
 
     async fn line(&mut self) -> anyhow::Result<String> {
         self.answers
             .next_line()
             .await?
-            .with_context(|| format!("{PROGRAM} has ended"))
+            .with_context(|| format!("{PROGRAM} has exited"))
     }
 }
 

@@ -1,7 +1,7 @@
-//! The group's MySQL servers, reached with an administrator's login.
+//! Access to the group's MySQL servers with an administrator's credentials.
 //!
 //! ```text
-//! args ─► passwords ─► reach: a session with each site, by a client of its own ─► facts ─► (bloodraven-setup judges) ─► carry_out: step by step
+//! args ─► passwords ─► reach (one session per site) ─► facts ─► bloodraven-setup plans ─► carry_out (executes)
 //! ```
 
 pub(crate) mod args;

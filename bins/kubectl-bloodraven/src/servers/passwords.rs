@@ -1,10 +1,10 @@
-//! Passwords out of Secrets, files and the terminal. They are never printed.
+//! Reads passwords from Secrets, files and the terminal. They are never printed.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use bloodraven_setup::{Login, Role};
+use bloodraven_prerequisites::{Login, Role};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
@@ -13,8 +13,8 @@ use secrecy::SecretString;
 use super::args::{Access, Accounts};
 use crate::api::Server;
 
-/// What to do about a text in another encoding.
-const SAVE: &str = "save it as UTF-8 without a byte order mark";
+/// The fix for text in the wrong encoding.
+const ENCODING_HINT: &str = "save it as UTF-8 without a byte order mark";
 
 /// A user name and its password.
 #[derive(Clone, Debug)]
@@ -28,19 +28,18 @@ pub(crate) struct Credentials {
 /// The accounts of a group, with the passwords that are known.
 #[derive(Clone, Debug)]
 pub(crate) struct Known {
-    /// What they are called and where they come from.
+    /// The user name and host of each account.
     pub(crate) logins: Vec<Login>,
-    /// Their passwords.
+    /// The passwords that were provided.
     pub(crate) passwords: BTreeMap<Role, SecretString>,
 }
 
-/// The administrator's login; nothing when none was named.
+/// The administrator's credentials, or `None` if none were specified.
 pub(crate) async fn administrator(server: &Server, access: &Access) -> anyhow::Result<Option<Credentials>> {
     if let Some(name) = &access.secret {
-        let (user, password) = entries(server, server.namespace(), name, None).await?;
-        let user = user.with_context(|| {
-            format!("Secret {name} has no entry username; add it, or use --user and --password-file")
-        })?;
+        let (user, password) = read_secret_credentials(server, server.namespace(), name, None).await?;
+        let user = user
+            .with_context(|| format!("Secret {name} has no key username; add it, or use --user and --password-file"))?;
         return Ok(Some(Credentials { user, password }));
     }
     let Some(user) = access.user.clone() else {
@@ -48,14 +47,14 @@ pub(crate) async fn administrator(server: &Server, access: &Access) -> anyhow::R
     };
     let password = match &access.password_file {
         Some(path) => file(path)?,
-        None => rpassword::prompt_password(format!("Password of {user}: "))
-            .context("there is no terminal to ask for the password; use --password-file or --secret")?
+        None => rpassword::prompt_password(format!("Password for {user}: "))
+            .context("cannot prompt for the password without a terminal; use --password-file or --secret")?
             .into(),
     };
     Ok(Some(Credentials { user, password }))
 }
 
-/// The accounts as the arguments name them.
+/// Resolves the group's accounts from the arguments.
 pub(crate) async fn accounts(server: &Server, accounts: &Accounts) -> anyhow::Result<Known> {
     let mut known = Known {
         logins: Vec::new(),
@@ -72,12 +71,12 @@ pub(crate) async fn accounts(server: &Server, accounts: &Accounts) -> anyhow::Re
         let mut user = of(&accounts.names);
         let password = match (of(&accounts.secrets), of(&accounts.files)) {
             (Some(_), Some(_)) => bail!(
-                "--account and --account-file both name the password of {}; keep one",
+                "--account and --account-file both set the password for {}; use only one",
                 role.as_str()
             ),
             (Some(secret), None) => {
                 let (namespace, name) = secret.split_once('/').unwrap_or((server.namespace(), secret.as_str()));
-                let (named, password) = entries(server, namespace, name, Some(role)).await?;
+                let (named, password) = read_secret_credentials(server, namespace, name, Some(role)).await?;
                 user = user.or(named);
                 Some(password)
             }
@@ -101,7 +100,7 @@ pub(crate) async fn accounts(server: &Server, accounts: &Accounts) -> anyhow::Re
 }
 
 /// `username` and `password` of a Secret.
-async fn entries(
+async fn read_secret_credentials(
     server: &Server,
     namespace: &str,
     name: &str,
@@ -112,11 +111,12 @@ async fn entries(
         .get_opt(name)
         .await
         .with_context(|| format!("reading Secret {namespace}/{name}"))?;
-    let secret = secret.with_context(|| format!("there is no Secret {name} in namespace {namespace}"))?;
+    let secret = secret.with_context(|| format!("Secret {name} not found in namespace {namespace}"))?;
     login(&secret.data.unwrap_or_default(), role).with_context(|| format!("Secret {namespace}/{name}"))
 }
 
-/// A Secret may have the passwords of several accounts, like that of the chart: then one of them has the role in its name.
+/// Extracts one account's credentials. A Secret with several accounts, like the chart's, prefixes the keys with the
+/// role.
 fn login(data: &BTreeMap<String, ByteString>, role: Option<Role>) -> anyhow::Result<(Option<String>, SecretString)> {
     let own = role.map(|role| format!("{}-password", role.as_str()));
     let own = own.filter(|key| data.contains_key(key));
@@ -125,7 +125,7 @@ fn login(data: &BTreeMap<String, ByteString>, role: Option<Role>) -> anyhow::Res
         && data.keys().any(|key| key.ends_with("-password"))
     {
         bail!(
-            "it has passwords of several accounts, and no entry {}-password",
+            "holds passwords for several accounts, but has no key {}-password",
             role.as_str()
         );
     }
@@ -135,37 +135,37 @@ fn login(data: &BTreeMap<String, ByteString>, role: Option<Role>) -> anyhow::Res
     };
     let entry = |key: &str| {
         let value = data.get(key)?;
-        Some(plain(&value.0, &format!("its entry {key}")))
+        Some(decode_utf8(&value.0, &format!("key {key}")))
     };
-    let text = entry(&password).with_context(|| format!("it has no entry {password}"))??;
+    let text = entry(&password).with_context(|| format!("has no key {password}"))??;
     let user = entry(&user).transpose()?.map(str::to_owned);
-    Ok((user, ended(text, &format!("its entry {password}"))?))
+    Ok((user, trim_password(text, &format!("key {password}"))?))
 }
 
 fn file(path: &Path) -> anyhow::Result<SecretString> {
     let bytes = std::fs::read(path).with_context(|| format!("reading the password from {}", path.display()))?;
     let place = path.display().to_string();
-    ended(plain(&bytes, &place)?, &place)
+    trim_password(decode_utf8(&bytes, &place)?, &place)
 }
 
-/// The text, or what PowerShell's `>` or Notepad has made of it: a server would be sent their marks as a part of the password. The programs say the
-/// same of their files (`bloodraven-service`).
-fn plain<'a>(bytes: &'a [u8], place: &str) -> anyhow::Result<&'a str> {
+/// Decodes UTF-8 text, and rejects the encodings that PowerShell's `>` and Notepad produce, whose extra bytes would be
+/// sent as part of the password. `bloodraven-service` checks its files in the same way.
+fn decode_utf8<'a>(bytes: &'a [u8], place: &str) -> anyhow::Result<&'a str> {
     let flaw = match (bytes, std::str::from_utf8(bytes)) {
         ([0xff, 0xfe, ..] | [0xfe, 0xff, ..], _) => "is UTF-16 text",
-        (_, Err(_)) => "is no UTF-8 text",
+        (_, Err(_)) => "is not UTF-8 text",
         (_, Ok(text)) if text.contains('\0') => "is UTF-16 text",
         (_, Ok(text)) if text.starts_with('\u{feff}') => "begins with a byte order mark",
         (_, Ok(text)) => return Ok(text),
     };
-    bail!("{place} {flaw}; {SAVE}")
+    bail!("{place} {flaw}; {ENCODING_HINT}")
 }
 
-/// Editors end a file with a line break, which is no part of the password; the programs read theirs in the same way.
-fn ended(text: &str, place: &str) -> anyhow::Result<SecretString> {
+/// Strips the trailing line break that editors add, as the controllers and sidecars do. Rejects an empty password.
+fn trim_password(text: &str, place: &str) -> anyhow::Result<SecretString> {
     let text = text.trim_end_matches(['\r', '\n']);
     if text.is_empty() {
-        bail!("{place} is empty; a password belongs there");
+        bail!("{place} is empty; expected a password");
     }
     Ok(text.into())
 }
@@ -176,7 +176,7 @@ mod tests {
 
     use super::*;
 
-    /// Each account gets its own password out of a Secret that has several, and the only one where there is one.
+    /// Each account gets its own password from a Secret that has several, and the only one otherwise.
     #[test]
     fn a_secret_may_have_several_passwords() {
         let data: BTreeMap<String, ByteString> = [
@@ -197,12 +197,12 @@ mod tests {
         );
         assert_eq!(of(None), (Some("bloodraven".to_owned()), "a".to_owned()));
         let error = login(&data, Some(Role::Sidecar)).unwrap_err();
-        assert!(error.to_string().contains("no entry sidecar-password"), "{error}");
+        assert!(error.to_string().contains("no key sidecar-password"), "{error}");
         let error = login(&BTreeMap::new(), None).unwrap_err();
-        assert!(error.to_string().contains("no entry password"), "{error}");
+        assert!(error.to_string().contains("no key password"), "{error}");
     }
 
-    /// A password in another encoding is refused by its name with the way out, and not sent as it stands and refused by each server.
+    /// A password in the wrong encoding is rejected with a fix, instead of being sent and denied by every server.
     #[test]
     fn a_password_in_another_encoding_is_told() {
         let path = std::env::temp_dir().join(format!("bloodraven-password-{}", std::process::id()));
@@ -212,11 +212,11 @@ mod tests {
             (&b"\xef\xbb\xbfsecret"[..], "begins with a byte order mark"),
             (b"\xff\xfes\0e\0c\0", "is UTF-16 text"),
             (b"s\0e\0c\0", "is UTF-16 text"),
-            (b"caf\xe9", "is no UTF-8 text"),
+            (b"caf\xe9", "is not UTF-8 text"),
         ] {
             std::fs::write(&path, bytes).unwrap();
-            let told = file(&path).unwrap_err().to_string();
-            assert!(told.contains(&format!("{flaw}; save it as UTF-8")), "{told}");
+            let message = file(&path).unwrap_err().to_string();
+            assert!(message.contains(&format!("{flaw}; save it as UTF-8")), "{message}");
         }
         std::fs::remove_file(path).unwrap();
     }

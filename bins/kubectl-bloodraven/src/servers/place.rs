@@ -1,4 +1,4 @@
-//! Secrets with certificates, and what becomes of them in pods.
+//! Certificate Secrets and their use by pods.
 
 use anyhow::Context;
 use k8s_openapi::api::core::v1::Secret;
@@ -8,7 +8,7 @@ use kube::api::ListParams;
 use crate::api::Server;
 use crate::pods::{self, Pod};
 
-/// A Secret with a certificate, where it is or is to be.
+/// The location of a certificate Secret, and the Secret if it exists.
 pub(super) struct Place {
     pub(super) namespace: String,
     pub(super) name: String,
@@ -30,8 +30,9 @@ impl Place {
         format!("{}/{}", self.namespace, self.name)
     }
 
-    /// Whether a site's sidecar has its certificate from elsewhere: it runs without this Secret, or has one of the chart `mysql-group`.
-    pub(super) async fn is_passed_over(&self, server: &Server, runs: bool) -> anyhow::Result<bool> {
+    /// Whether a site's sidecar gets its certificate elsewhere: it runs without this Secret, or has one from the
+    /// `mysql-group` chart.
+    pub(super) async fn has_external_certificate(&self, server: &Server, runs: bool) -> anyhow::Result<bool> {
         if self.stored.is_some() {
             return Ok(false);
         }
@@ -42,7 +43,8 @@ impl Place {
         Ok(charts.stored.is_some())
     }
 
-    /// Whether a pod is to have its files from the Secret. It runs on for a while after the Secret was deleted to be made anew.
+    /// Whether a pod mounts the Secret. Such a pod keeps running for a while after the Secret is deleted to be
+    /// recreated.
     async fn is_mounted(&self, server: &Server) -> bool {
         let found = pods::list(server, &self.namespace, &ListParams::default()).await;
         let mut secrets = found.iter().flatten().flat_map(Pod::secrets);
@@ -66,8 +68,8 @@ mod tests {
     const PODS: &str = "GET /api/v1/namespaces/shop/pods";
     const OF_CHART: &str = "GET /api/v1/namespaces/shop/secrets/mysql-orders-iad-sidecar";
 
-    /// A sidecar that runs without the Secret has its certificate from elsewhere, unless its pod is to have it from there: then the Secret was
-    /// deleted, and is made anew.
+    /// A sidecar that runs without the Secret gets its certificate elsewhere, unless its pod mounts the Secret. In that
+    /// case the Secret was deleted and is recreated.
     #[tokio::test]
     async fn a_deleted_secret_is_missing() {
         let pod = json!({ "spec": { "containers": [], "volumes": [{ "name": "c", "secret": { "secretName": "orders-iad-sidecar" } }] } });
@@ -86,7 +88,11 @@ mod tests {
                 stored: None,
             };
             let server = api_server(answers).await;
-            assert_eq!(place.is_passed_over(&server, runs).await.unwrap(), expected, "{name}");
+            assert_eq!(
+                place.has_external_certificate(&server, runs).await.unwrap(),
+                expected,
+                "{name}"
+            );
         }
     }
 }

@@ -1,11 +1,11 @@
-//! A session with each site's server, and the facts that are read over it.
+//! Connects to each site's server and reads its facts.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 use anyhow::{Context, anyhow, bail};
-use bloodraven_setup::wire::{Encryption, Target};
-use bloodraven_setup::{Finding, PRODUCT, Role, Server as Facts, Table, questions, unfit};
+use bloodraven_prerequisites::wire::{Encryption, Target};
+use bloodraven_prerequisites::{Finding, PRODUCT, Role, Server as Facts, Table, questions, unsupported_reason};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, SiteName};
 use secrecy::ExposeSecret as _;
@@ -16,35 +16,35 @@ use super::passwords::{Credentials, Known};
 
 /// `ER_ACCESS_DENIED_ERROR`.
 const DENIED: u16 = 1045;
-/// The session in which accounts are tried.
-const TRIAL: &str = "(trial)";
-/// The local port that is proposed for the first site; each further one gets the next.
-const FORWARDED: u16 = 3307;
+/// The name of the session that tests the accounts' passwords.
+const TEST_SESSION: &str = "(trial)";
+/// The local port suggested for forwarding the first site. Each further site gets the next port.
+const FIRST_FORWARDED_PORT: u16 = 3307;
 
-/// The servers, as far as they could be reached.
+/// The connections to the servers, and the facts read from them.
 #[derive(Debug)]
 pub(crate) struct Sites {
-    /// A session with each site that let the administrator in, under the site's name.
+    /// The client, with a session for each connected site, named after the site.
     pub(crate) client: Client,
-    /// What was read.
+    /// The facts of each server.
     pub(crate) facts: BTreeMap<SiteName, Facts>,
-    /// How a server has refused an account whose password is known.
+    /// The access-denied message for each account that was rejected with the provided password.
     pub(crate) refused: BTreeMap<(SiteName, Role), String>,
-    /// What each server's clock says, less the time since a common moment, in microseconds.
+    /// Each server's clock in microseconds, adjusted to a common instant.
     pub(crate) clocks: BTreeMap<SiteName, i64>,
-    /// Servers that could not be looked at.
+    /// Findings for servers that could not be inspected.
     pub(crate) unread: Vec<Finding>,
-    /// The sites that are reached.
+    /// The sites that are connected.
     reached: Vec<SiteName>,
 }
 
-/// Logs in to each site.
+/// Connects to each site and reads its facts.
 pub(crate) async fn reach(group: &Group, access: &Access, login: &Credentials, known: &Known) -> anyhow::Result<Sites> {
     for (named, _) in &access.address {
         if group.site(&SiteName::new(named)).is_none() {
             let names: Vec<&str> = group.spec.sites.iter().map(|site| site.name.as_str()).collect();
             bail!(
-                "--address names {named:?}, which is no site of {}; they are {}",
+                "--address: {named:?} is not a site of {}; its sites are {}",
                 group.key,
                 names.join(", ")
             );
@@ -54,7 +54,7 @@ pub(crate) async fn reach(group: &Group, access: &Access, login: &Credentials, k
         let mut before = access.address.iter().take(index);
         if let Some((other, _)) = before.find(|(other, same)| same == address && other != site) {
             bail!(
-                "--address gives {other} and {site} the same server, {address}: forward a port of its own for each site"
+                "--address gives {other} and {site} the same server, {address}; forward a separate port for each site"
             );
         }
     }
@@ -66,7 +66,7 @@ pub(crate) async fn reach(group: &Group, access: &Access, login: &Credentials, k
         unread: Vec::new(),
         reached: Vec::new(),
     };
-    for (site, port) in group.spec.sites.iter().zip(FORWARDED..) {
+    for (site, port) in group.spec.sites.iter().zip(FIRST_FORWARDED_PORT..) {
         match sites
             .client
             .connect(site.name.as_str(), target(site, access, login)?)
@@ -84,24 +84,27 @@ pub(crate) async fn reach(group: &Group, access: &Access, login: &Credentials, k
 fn unread((site, port): (&SiteName, u16), access: &Access, refusal: &Refusal) -> Finding {
     let mend = match (refusal.code, access.ssl_mode) {
         (Some(_), _) => {
-            "use the login of an administrator who may come from here; behind a forwarded port that is often the pod's own address. Accounts: \
-             SELECT user, host FROM mysql.user"
+            "use an administrator account that may connect from here; through a forwarded port, the client address is \
+             often the pod's own. To list accounts: SELECT user, host FROM mysql.user"
                 .to_owned()
         }
-        (None, SslMode::Disabled) => forward(site, port),
+        (None, SslMode::Disabled) => port_forward_hint(site, port),
         (None, SslMode::Required | SslMode::VerifyIdentity) => {
-            format!("{}; --ssl-mode disabled is for a server without TLS", forward(site, port))
+            format!(
+                "{}; --ssl-mode disabled is needed for a server without TLS",
+                port_forward_hint(site, port)
+            )
         }
     };
-    Finding::error(format!("its server cannot be looked at: {refusal}"))
+    Finding::error(format!("cannot inspect the server: {refusal}"))
         .at(site)
-        .mended_by(mend)
+        .with_fix(mend)
 }
 
-fn forward(site: &SiteName, port: u16) -> String {
+fn port_forward_hint(site: &SiteName, port: u16) -> String {
     format!(
-        "see that it runs (kubectl get pods); where this machine does not reach it: kubectl port-forward POD {port}:3306, and --address \
-         {site}=127.0.0.1:{port}"
+        "check that the server is running (kubectl get pods); if it is not reachable from this machine: kubectl \
+         port-forward POD {port}:3306, and --address {site}=127.0.0.1:{port}"
     )
 }
 
@@ -114,7 +117,12 @@ fn target(site: &SiteSpec, access: &Access, login: &Credentials) -> anyhow::Resu
     let (host, port) = match named {
         None => (site.host.clone(), site.port),
         Some((_, address)) => {
-            let wrong = || format!("--address {}={address}: write HOST:PORT, as 127.0.0.1:3307", site.name);
+            let wrong = || {
+                format!(
+                    "--address {}={address}: expected HOST:PORT, such as 127.0.0.1:3307",
+                    site.name
+                )
+            };
             let (host, port) = address.rsplit_once(':').with_context(wrong)?;
             (host.to_owned(), port.parse().with_context(wrong)?)
         }
@@ -134,7 +142,7 @@ fn target(site: &SiteSpec, access: &Access, login: &Credentials) -> anyhow::Resu
 }
 
 impl Sites {
-    /// Reads the facts anew.
+    /// Reads the facts of every connected server again.
     pub(crate) async fn read(&mut self, group: &Group, known: &Known) -> anyhow::Result<()> {
         let users: Vec<&str> = known.logins.iter().map(|login| login.user.as_str()).collect();
         let questions = questions(&users);
@@ -142,30 +150,30 @@ impl Sites {
         self.facts.clear();
         for site in &self.reached {
             let mut ask = async |text: &str| match self.client.ask(site.as_str(), text).await {
-                Ok(answer) => answer.map_err(|refusal| anyhow!("looking at {site}: {refusal}")),
+                Ok(answer) => answer.map_err(|refusal| anyhow!("inspecting {site}: {refusal}")),
                 Err(error) => Err(error),
             };
-            if let Some(why) = unfit(&ask(PRODUCT).await?) {
+            if let Some(why) = unsupported_reason(&ask(PRODUCT).await?) {
                 let mend = format!(
-                    "upgrade it, or name another server for the site: kubectl edit mysqlfailovergroup {}",
+                    "upgrade the server, or point the site at another one: kubectl edit mysqlfailovergroup {}",
                     group.key.name
                 );
-                self.unread.push(Finding::error(why).at(site).mended_by(mend));
+                self.unread.push(Finding::error(why).at(site).with_fix(mend));
                 continue;
             }
             let answers = ask(&questions).await?;
-            let facts = Facts::read(&answers).map_err(|problem| anyhow!("looking at {site}: {problem}"))?;
+            let facts = Facts::read(&answers).map_err(|problem| anyhow!("inspecting {site}: {problem}"))?;
             let clock = ask("SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) AS clock").await?;
             let elapsed = i64::try_from(started.elapsed().as_micros()).unwrap_or(i64::MAX);
-            if let Some(said) = value(&clock, "clock").and_then(|said| said.parse::<i64>().ok()) {
-                self.clocks.insert(site.clone(), said.saturating_sub(elapsed));
+            if let Some(text_value) = value(&clock, "clock").and_then(|text_value| text_value.parse::<i64>().ok()) {
+                self.clocks.insert(site.clone(), text_value.saturating_sub(elapsed));
             }
             self.facts.insert(site.clone(), facts);
         }
         Ok(())
     }
 
-    /// Tries each account whose password is known at each site, as its programs do.
+    /// Logs in to each site with each account whose password is known, as the account's users would.
     pub(crate) async fn try_accounts(&mut self, group: &Group, access: &Access, known: &Known) -> anyhow::Result<()> {
         self.refused.clear();
         let sites = group.spec.sites.iter().filter(|site| self.reached.contains(&site.name));
@@ -178,8 +186,11 @@ impl Sites {
                     user: login.user.clone(),
                     password: password.clone(),
                 };
-                let tried = self.client.connect(TRIAL, target(site, access, &credentials)?).await?;
-                // Any other error has a cause of its own, which the account's own facts show.
+                let tried = self
+                    .client
+                    .connect(TEST_SESSION, target(site, access, &credentials)?)
+                    .await?;
+                // Only access denied indicates a wrong password. The account's facts explain any other error.
                 if let Err(refusal) = tried
                     && refusal.code == Some(DENIED)
                 {
@@ -187,11 +198,11 @@ impl Sites {
                 }
             }
         }
-        self.client.close(TRIAL).await
+        self.client.close(TEST_SESSION).await
     }
 }
 
-/// A value of the first row of the first answer.
+/// A column of the first row of the first result set.
 pub(crate) fn value(answer: &[Table], name: &str) -> Option<String> {
     answer.first()?.first()?.get(name).cloned().flatten()
 }
@@ -203,7 +214,8 @@ mod tests {
     use super::*;
     use crate::args::{Arguments, Verb};
 
-    /// A server that cannot be looked at is told with the command that leads to it, whether it has refused the login or did not answer.
+    /// The finding for a server that cannot be inspected suggests a command, whether the login was denied or the server
+    /// did not respond.
     #[test]
     fn an_unread_server_has_a_command() {
         for (code, mode, command) in [

@@ -1,4 +1,4 @@
-//! Which authorities running controllers trust: those beside the certificates that their pods have out of Secrets.
+//! Finds the CAs that the running controllers trust, from the `ca.crt` of the Secrets that their pods mount.
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
@@ -8,24 +8,24 @@ use super::place::{Place, entry};
 use crate::api::Server;
 use crate::pods;
 
-/// The program that knows the sidecars, as its container is called or started.
+/// The controller that talks to the sidecars, as named in its container name or command.
 const PROGRAM: &str = "topology-manager";
-/// How the chart calls the Secret of an authority of sidecars, behind its release's name.
-const AUTHORITIES: &str = "-sidecar-authority";
+/// The suffix that the chart appends to the release name for the sidecar CA Secret.
+const CA_SECRET_SUFFIX: &str = "-sidecar-authority";
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 
-/// What the controllers of a namespace trust.
+/// The CAs that the controllers in one namespace trust.
 pub(super) struct Trust {
-    /// The Secrets that say so.
+    /// The Secrets that contain the trusted CA certificates.
     pub(super) secrets: Vec<String>,
     authorities: Vec<String>,
 }
 
 impl Trust {
-    /// Looks at the controllers of a namespace; nothing where none of their pods is found, or their Secrets may not be read.
+    /// Inspects the controllers in a namespace. `None` if no pod is found or its Secrets cannot be read.
     pub(super) async fn of_controllers(server: &Server, namespace: &str) -> Option<Self> {
         let pods = pods::list(server, namespace, &ListParams::default()).await.ok()?;
-        // Those of an installation that is just going say nothing.
+        // Skip terminating pods, which may belong to an installation that is being removed.
         let pod = pods.iter().find(|pod| !pod.is_terminating() && pod.runs(PROGRAM))?;
         let mut trust = Self {
             secrets: Vec::new(),
@@ -33,7 +33,7 @@ impl Trust {
         };
         for name in pod.secrets() {
             let stored = Place::read(server, namespace, name).await.ok()?.stored;
-            // The Secret of the programs' own certificate has the authority beside it.
+            // The Secret with the controllers' own certificate also holds the CA certificate.
             let text = |key: &str| stored.as_ref().and_then(|stored| entry(stored, key));
             if let (Some(authority), Some(_)) = (text("ca.crt"), text("tls.crt")) {
                 trust.secrets.push(format!("{namespace}/{name}"));
@@ -43,14 +43,14 @@ impl Trust {
         (!trust.authorities.is_empty()).then_some(trust)
     }
 
-    /// Whether the authority of a Secret is among them.
-    pub(super) fn knows(&self, authority: &Secret) -> bool {
+    /// Whether the CA in this Secret is trusted.
+    pub(super) fn is_trusted(&self, authority: &Secret) -> bool {
         let own = entry(authority, "tls.crt").and_then(|text| certificates(&text).into_iter().next());
         own.is_some_and(|own| self.authorities.contains(&own))
     }
 
-    /// The Secret of an authority that is among them, under a name that the chart gives.
-    pub(super) async fn look_for(&self, server: &Server, namespace: &str) -> Option<Place> {
+    /// Searches the Secrets that are named like the chart's CA for one that is trusted.
+    pub(super) async fn find_ca_secret(&self, server: &Server, namespace: &str) -> Option<Place> {
         let api: Api<Secret> = Api::namespaced(server.client(), namespace);
         let tls = ListParams::default().fields("type=kubernetes.io/tls");
         let found = api.list(&tls).await.ok()?.items.into_iter();
@@ -61,8 +61,8 @@ impl Trust {
                 stored: Some(stored),
             })
         });
-        let is_known = |place: &Place| place.stored.as_ref().is_some_and(|stored| self.knows(stored));
-        places.find(|place| place.name.ends_with(AUTHORITIES) && is_known(place))
+        let is_known = |place: &Place| place.stored.as_ref().is_some_and(|stored| self.is_trusted(stored));
+        places.find(|place| place.name.ends_with(CA_SECRET_SUFFIX) && is_known(place))
     }
 }
 

@@ -1,11 +1,11 @@
-//! The log lines and metrics of every effect, as they come out of the process.
+//! Tests the log lines and metrics that each effect produces.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bloodraven_failover::{Effect, LogLine};
-use bloodraven_types::words::DeferReason;
+use bloodraven_types::enums::DeferReason;
 use bloodraven_types::{EventReason, Group, Outcome, Reason, RunId};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use tracing_subscriber::fmt::MakeWriter;
 
 use super::report;
 
-/// A log that a test reads.
+/// A log buffer that a test can read.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
@@ -47,7 +47,7 @@ fn group() -> Group {
     .unwrap()
 }
 
-/// The one line that an effect makes in the log, as JSON.
+/// The single log line that an effect produces, as JSON.
 fn line(effect: &Effect) -> Value {
     let log = Log::default();
     let subscriber = tracing_subscriber::fmt().json().with_writer(log.clone()).finish();
@@ -57,7 +57,7 @@ fn line(effect: &Effect) -> Value {
     serde_json::from_str(&text).unwrap()
 }
 
-/// Each log line of the contract that the record decides on comes out with its text, its level, its group and its key fields.
+/// Each record-related log line of the contract has its specified text, level, group and key fields.
 /// spec: PF-OBS-05
 #[test]
 fn the_named_lines_come_out() {
@@ -136,7 +136,8 @@ fn the_named_lines_come_out() {
     }
 }
 
-/// The metrics have the contract's names and label sets; a group is named by `group` and its `namespace`, as in every other metric.
+/// The metrics have the contract's names and labels. A group is identified by `group` and `namespace`, as in every
+/// other metric.
 /// spec: PF-OBS-03
 #[test]
 fn the_metrics_have_the_contracts_labels() {

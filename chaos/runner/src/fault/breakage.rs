@@ -1,13 +1,13 @@
-//! What every kind of fault can do.
+//! The interface of all faults.
 
-/// Something that can be broken.
+/// A fault that can be injected, verified and removed.
 pub(crate) trait Breakage: Send {
-    /// Breaks it.
+    /// Injects the fault.
     fn begin(&mut self) -> anyhow::Result<()>;
 
-    /// Looks whether it is broken in the way that was meant. An error says why not: then nothing is shown by what follows.
+    /// Verifies that the fault has its declared effect. An error makes the scenario inconclusive.
     fn prove(&mut self) -> anyhow::Result<()>;
 
-    /// Ends it, also when it was broken in part.
+    /// Removes the fault, even if it was only partly injected.
     fn heal(&mut self) -> anyhow::Result<()>;
 }

@@ -1,4 +1,4 @@
-//! Wall clocks that are wrong.
+//! Wall clock skew.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -10,16 +10,16 @@ use crate::observer::now;
 use crate::playground::{Hardware, Pods, Project, checked, docker};
 use crate::scenario::object::TimeChaos;
 
-/// How long a program may take until it has read its clock's file.
-const PATIENCE: Duration = Duration::from_secs(8);
-/// Where a program answers health checks, in its own network.
+/// The timeout for a process to pick up its clock file.
+const CLOCK_CHANGE_TIMEOUT: Duration = Duration::from_secs(8);
+/// A component's health endpoint, inside its own network namespace.
 const HEALTH: &str = "http://127.0.0.1:8080/livez";
-/// Pause between two looks.
-const INTERVAL: Duration = Duration::from_millis(200);
-/// How far a clock may be from where it is meant to be.
-const NEAR: i64 = 5;
+/// The interval between polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The allowed difference, in seconds, between a clock and its expected value.
+const TOLERANCE_SECONDS: i64 = 5;
 
-/// Programs whose wall clock is wrong.
+/// Processes with a skewed wall clock.
 struct Wrong<'a> {
     project: &'a Project,
     hardware: &'a Hardware,
@@ -44,7 +44,7 @@ pub(super) fn prepare<'a>(
         services.extend(named.map(|(_, (_, service))| service.clone()));
     }
     if services.is_empty() {
-        bail!("containerNames: none of {:?} is there", chaos.container_names);
+        bail!("containerNames: none of {:?} exists", chaos.container_names);
     }
     Ok(Box::new(Wrong {
         project,
@@ -75,7 +75,7 @@ impl Breakage for Wrong<'_> {
 impl Wrong<'_> {
     fn is_wrong(&self, service: &str) -> anyhow::Result<()> {
         let container = self.project.container(service)?;
-        // An emergency begins with the server's end: then the clocks of the other programs are what counts.
+        // An emergency failover starts by killing the server, so only the other processes' clocks can be checked.
         if docker(["inspect", "--format", "{{.State.Running}}", &container])?.trim() != "true" {
             return Ok(());
         }
@@ -87,18 +87,18 @@ impl Wrong<'_> {
         let began = Instant::now();
         loop {
             let ahead = time(&container)? - now().as_second();
-            if (ahead - self.ahead).abs() <= NEAR {
+            if (ahead - self.ahead).abs() <= TOLERANCE_SECONDS {
                 return Ok(());
             }
-            if began.elapsed() > PATIENCE {
-                bail!("its clock is {ahead} s ahead, and {} s is meant", self.ahead);
+            if began.elapsed() > CLOCK_CHANGE_TIMEOUT {
+                bail!("the clock is {ahead} s ahead, expected {} s", self.ahead);
             }
-            std::thread::sleep(INTERVAL);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }
 
-/// What MySQL takes for the time, in seconds.
+/// Returns MySQL's current time in seconds.
 fn time_of_mysql(container: &str) -> anyhow::Result<i64> {
     let query = "SELECT UNIX_TIMESTAMP()";
     let said = docker([
@@ -113,10 +113,12 @@ fn time_of_mysql(container: &str) -> anyhow::Result<i64> {
         "-e",
         query,
     ])?;
-    said.trim().parse().with_context(|| format!("the server says {said:?}"))
+    said.trim()
+        .parse()
+        .with_context(|| format!("unexpected response from the server: {said:?}"))
 }
 
-/// What one of our programs takes for the time: it dates its answers to health checks.
+/// Returns a component's current time, from the `Date` header of its health check response.
 fn time_of_program(container: &str) -> anyhow::Result<i64> {
     let pid = docker(["inspect", "--format", "{{.State.Pid}}", container])?;
     let mut command = Command::new("nsenter");
@@ -124,11 +126,11 @@ fn time_of_program(container: &str) -> anyhow::Result<i64> {
     command.args(["--silent", "--show-error", "--max-time", "2", "--head", HEALTH]);
     let output = command.output().context("this needs nsenter and curl")?;
     let said = checked("curl", output)?;
-    dated(&said).with_context(|| format!("its answer has no date: {said:?}"))
+    parse_date_header(&said).with_context(|| format!("the response has no Date header: {said:?}"))
 }
 
-/// The time in the head of an HTTP answer.
-fn dated(head: &str) -> Option<i64> {
+/// Parses the `Date` header of an HTTP response.
+fn parse_date_header(head: &str) -> Option<i64> {
     let mut fields = head.lines().filter_map(|line| line.split_once(':'));
     let (_, date) = fields.find(|(name, _)| name.eq_ignore_ascii_case("date"))?;
     let date = jiff::fmt::rfc2822::parse(date.trim()).ok()?;
@@ -137,22 +139,22 @@ fn dated(head: &str) -> Option<i64> {
 
 /// An offset like `10m` or `-1h`.
 fn seconds(text: &str) -> anyhow::Result<i64> {
-    let wrong = || format!("timeOffset {text:?} is no time like 10m or -1h");
+    let wrong = || format!("timeOffset {text:?} is not an offset such as 10m or -1h");
     let span: jiff::SignedDuration = text.parse().with_context(wrong)?;
     Ok(span.as_secs())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{dated, seconds};
+    use super::{parse_date_header, seconds};
 
-    /// The date of an answer is found whatever the spelling of its name, and an answer without one is told.
+    /// The `Date` header is matched case-insensitively, and a missing header is detected.
     #[test]
     fn answers_have_a_date() {
         let head = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\ndate: Thu, 24 Dec 2026 12:51:08 GMT\r\n\r\n";
-        assert_eq!(dated(head), Some(1_798_116_668));
-        assert_eq!(dated(&head.replace("date", "Date")), Some(1_798_116_668));
-        assert_eq!(dated("HTTP/1.1 200 OK\r\n"), None);
+        assert_eq!(parse_date_header(head), Some(1_798_116_668));
+        assert_eq!(parse_date_header(&head.replace("date", "Date")), Some(1_798_116_668));
+        assert_eq!(parse_date_header("HTTP/1.1 200 OK\r\n"), None);
     }
 
     /// Offsets are read as Chaos Mesh writes them, with their sign.

@@ -1,4 +1,5 @@
-//! Trouble between containers, by the packet filter in the network of one of them: cut links, one-way ones, lossy, narrow and slow ones.
+//! Network faults between containers, injected with one container's packet filter: partitions, one-way partitions,
+//! packet loss, bandwidth limits and delay.
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -13,18 +14,18 @@ use crate::playground::{Container, Pods, Project};
 use crate::scenario::Shape;
 use crate::scenario::object::{Direction, NetworkAction, NetworkChaos};
 
-/// What the tables of all faults begin with.
+/// The name prefix of every fault's nftables table.
 pub(crate) const TABLE: &str = "bloodraven_chaos";
-/// The API server's name in a cluster, and the service that stands for it.
+/// The API server's name in a cluster, and the corresponding Compose service.
 const API_SERVER: (&str, &str) = ("kubernetes.default.svc", "kube-apiserver");
-/// Datagrams that tell how many are lost: fewer than a socket holds unread.
+/// The number of datagrams sent to measure loss. It must fit in a socket's receive buffer.
 const DATAGRAMS: u32 = 200;
-/// By how many of a hundred the share may be off.
+/// The allowed error of the measured loss, in percentage points.
 const TOLERANCE: u32 = 12;
-/// Bytes that tell how narrow a link is.
+/// The number of bytes sent to measure bandwidth.
 const BULK: usize = 300_000;
 
-/// Trouble between containers.
+/// A network fault between containers.
 struct Cut {
     chaos: NetworkChaos,
     shape: Shape,
@@ -32,14 +33,14 @@ struct Cut {
     targets: Vec<Ipv4Addr>,
     /// The containers with these addresses.
     receivers: Vec<Container>,
-    /// Connections between both ends, each way, from before.
+    /// Connections in each direction, established before the fault.
     lines: Vec<(Line, Line)>,
     /// The rules, each in a container's network.
     tables: Vec<(Container, String)>,
     delayed: Vec<Delayed>,
 }
 
-/// The packets of two containers, from the first one's view.
+/// The rules for traffic between two containers, from the first one's perspective.
 struct Rules {
     out: String,
     back: String,
@@ -63,7 +64,7 @@ pub(super) fn prepare(
     }
     for host in &chaos.external_targets {
         if host != API_SERVER.0 {
-            bail!("externalTargets: {host} is not there; {} is", API_SERVER.0);
+            bail!("externalTargets: {host} is not supported; only {} is", API_SERVER.0);
         }
         names.push(API_SERVER.1.to_owned());
     }
@@ -72,13 +73,13 @@ pub(super) fn prepare(
         NetworkAction::Partition => {}
         NetworkAction::Loss | NetworkAction::Bandwidth if is_two_way => {}
         NetworkAction::Delay if chaos.direction == Direction::To => {}
-        NetworkAction::Loss | NetworkAction::Bandwidth => bail!("it is played in the direction `both` alone"),
-        NetworkAction::Delay => bail!("it is played in the direction `to` alone"),
+        NetworkAction::Loss | NetworkAction::Bandwidth => bail!("this action supports only the direction `both`"),
+        NetworkAction::Delay => bail!("this action supports only the direction `to`"),
     }
     let mut targets = containers(project, names.iter().map(String::as_str))?;
     targets.retain(|target| sources.iter().all(|source| source.service != target.service));
     if targets.is_empty() {
-        bail!("it names no target, and a host that reaches no other could not be looked at");
+        bail!("a target is required, because a fully isolated host cannot be verified");
     }
     let pairs = sources
         .iter()
@@ -136,7 +137,8 @@ impl Breakage for Cut {
     }
 
     fn heal(&mut self) -> anyhow::Result<()> {
-        // A table that is not there any more is an error too: then nothing was cut in the end. What could not be deleted stays, to be tried again.
+        // A missing table is an error too, because the partition did not last until the end. A table that could not be
+        // deleted stays in the list for a retry.
         let mut healed = Vec::new();
         self.tables.retain(|(container, table)| {
             let deleted = container.filter(&format!("delete table inet {table}\n"));
@@ -168,8 +170,8 @@ impl Rules {
     }
 }
 
-/// What happens to packets of both ways. A one-way cut goes by who began a connection: packets alone would take the answers of the other
-/// way with them.
+/// Returns the rules for both directions. A one-way partition matches on which side opened the connection; matching on
+/// packets alone would also drop the replies of the other direction.
 fn rules(chaos: &NetworkChaos, shape: Shape) -> anyhow::Result<Rules> {
     let both = |verdict: String| Rules {
         out: verdict.clone(),
@@ -216,7 +218,7 @@ fn direction(chaos: &NetworkChaos, shape: Shape) -> Direction {
     }
 }
 
-/// Looks from both ends whether it is so.
+/// Verifies the fault from both ends.
 fn prove(chaos: &NetworkChaos, shape: Shape, lines: &mut [(Line, Line)]) -> anyhow::Result<()> {
     match chaos.action {
         NetworkAction::Partition => {
@@ -226,7 +228,7 @@ fn prove(chaos: &NetworkChaos, shape: Shape, lines: &mut [(Line, Line)]) -> anyh
                 Direction::To => (closed, Reach::Open),
                 Direction::From => (Reach::Open, closed),
             };
-            // Side by side: each look waits for packets that do not come.
+            // Check in parallel, because each check waits for a timeout.
             std::thread::scope(|scope| {
                 let looks: Vec<_> = lines
                     .iter_mut()
@@ -235,7 +237,7 @@ fn prove(chaos: &NetworkChaos, shape: Shape, lines: &mut [(Line, Line)]) -> anyh
                     .collect();
                 looks
                     .into_iter()
-                    .try_for_each(|look| look.join().unwrap_or_else(|_| bail!("a look panicked")))
+                    .try_for_each(|look| look.join().unwrap_or_else(|_| bail!("a link check panicked")))
             })
         }
         NetworkAction::Loss => {
@@ -243,7 +245,7 @@ fn prove(chaos: &NetworkChaos, shape: Shape, lines: &mut [(Line, Line)]) -> anyh
             for line in lines.iter().flat_map(|(there, back)| [there, back]) {
                 let seen = line.lost()?;
                 if seen.abs_diff(wanted) > TOLERANCE || seen == 0 {
-                    bail!("{seen} of 100 datagrams are lost where {wanted} were meant");
+                    bail!("{seen} of 100 datagrams were lost, expected {wanted}");
                 }
             }
             Ok(())
@@ -255,7 +257,7 @@ fn prove(chaos: &NetworkChaos, shape: Shape, lines: &mut [(Line, Line)]) -> anyh
                 let least =
                     Duration::from_secs_f64(0.5 * f64::from(u32::try_from(BULK)?) / f64::from(u32::try_from(bytes)?));
                 if took < least {
-                    bail!("{BULK} bytes came through within {took:?}, where {bytes} a second were meant");
+                    bail!("{BULK} bytes arrived within {took:?}, expected {bytes} bytes per second");
                 }
             }
             Ok(())
@@ -267,20 +269,20 @@ fn prove(chaos: &NetworkChaos, shape: Shape, lines: &mut [(Line, Line)]) -> anyh
     }
 }
 
-/// An error unless a byte is late on its way there, and not on its way back.
+/// Verifies that traffic is delayed in the outbound direction only.
 fn prove_delay(line: &mut Line, latency: Duration) -> anyhow::Result<()> {
     line.allow(latency).context("setting a deadline")?;
-    // A busy machine may hold up a byte on its way back too, but not each time.
+    // A busy machine may delay the reply too, but not every time.
     for _ in 0..3 {
         let (there, back) = line.round_trip().context("sending through a slow link")?;
         if there < latency {
-            bail!("a byte arrived within {there:?}, where {latency:?} were meant");
+            bail!("a byte arrived within {there:?}, expected a delay of {latency:?}");
         }
         if back < latency {
             return Ok(());
         }
     }
-    bail!("the way back takes {latency:?} too")
+    bail!("the return path is also delayed by {latency:?}")
 }
 
 fn latency(chaos: &NetworkChaos) -> anyhow::Result<Duration> {
@@ -288,7 +290,7 @@ fn latency(chaos: &NetworkChaos) -> anyhow::Result<Duration> {
 }
 
 impl Line {
-    /// How many of a hundred datagrams are lost.
+    /// Measures the datagram loss in percent.
     fn lost(&self) -> anyhow::Result<u32> {
         let receiver = self.send_datagrams(DATAGRAMS)?;
         receiver
@@ -305,7 +307,7 @@ impl Line {
 fn lost(chaos: &NetworkChaos) -> anyhow::Result<u32> {
     let loss = &chaos.loss.as_ref().context("spec.loss is missing")?.loss;
     let share = loss.parse().ok().filter(|share| *share <= 100);
-    share.with_context(|| format!("spec.loss.loss: {loss:?} is no whole number from 0 to 100"))
+    share.with_context(|| format!("spec.loss.loss: {loss:?} must be a whole number from 0 to 100"))
 }
 
 /// `1mbps` is a million bytes a second, as `tc` reads it.
@@ -321,7 +323,7 @@ fn bytes_a_second(chaos: &NetworkChaos) -> anyhow::Result<u64> {
         let number: u64 = rate.strip_suffix(unit)?.trim().parse().ok()?;
         number.checked_mul(bytes)
     });
-    read.with_context(|| format!("spec.bandwidth.rate: {rate:?} is no rate like 1mbps"))
+    read.with_context(|| format!("spec.bandwidth.rate: {rate:?} is not a rate such as 1mbps"))
 }
 
 #[cfg(test)]
@@ -336,7 +338,8 @@ mod tests {
         serde_saphyr::from_str(&format!("{{ mode: all, selector: {{}}, {more} }}")).unwrap()
     }
 
-    /// A cut drops what goes either way, a one-way cut only what one side began, and a reset answers.
+    /// A partition drops traffic in both directions, a one-way partition drops only connections that one side opened,
+    /// and a reset rejects them.
     #[test]
     fn shapes_become_rules() {
         let cut = chaos("action: partition, direction: both");
@@ -349,7 +352,7 @@ mod tests {
         assert!(table(Shape::ResetTo).contains("ip daddr { 10.0.0.1 } ct direction original meta l4proto tcp reject"));
     }
 
-    /// Rates are read as `tc` reads them, and nonsense is refused.
+    /// Rates are parsed as `tc` parses them, and invalid rates are rejected.
     #[test]
     fn rates_are_read() {
         let rate = |rate: &str| {

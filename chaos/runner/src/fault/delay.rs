@@ -1,6 +1,8 @@
-//! Slow links: the kernel hands a container's packets over, and gets each back when its time has come. It works where the kernel lacks netem.
+//! Network delay: the kernel queues a container's packets to user space, which releases each after the delay. This
+//! works on kernels without netem.
 //!
-//! They wait at the receiver. A sender counts packets that have not left its host against its socket, and would send a few at a time.
+//! Packets are delayed at the receiver. A sender charges packets that have not left its host to the socket's buffer,
+//! and would send only a few at a time.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -15,16 +17,16 @@ use nfq::{Message, Queue, Verdict};
 
 use crate::playground::{Container, checked};
 
-/// The queue's number, in a network that has no other.
+/// The queue number. The network namespace has no other queue.
 const QUEUE: u16 = 7;
-/// What a rule does that hands packets over.
+/// The iptables target that queues packets.
 const TARGET: &str = "NFQUEUE";
-/// How finely a packet's time is met.
-const STEP: Duration = Duration::from_millis(1);
-/// Packets that wait at most: more than a second of a busy site.
-const LONGEST: u32 = 16_384;
+/// The resolution of the delay.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The maximum queue length: more than one second of a busy site's traffic.
+const MAX_QUEUE_LENGTH: u32 = 16_384;
 
-/// A container that some addresses' packets reach late.
+/// A container that receives packets from some addresses with a delay.
 pub(super) struct Delayed {
     container: Container,
     rules: Vec<Vec<String>>,
@@ -33,12 +35,12 @@ pub(super) struct Delayed {
 }
 
 impl Delayed {
-    /// Makes ready to delay what the container receives.
+    /// Prepares to delay the container's incoming packets.
     pub(super) fn start(container: &Container, latency: Duration) -> anyhow::Result<Self> {
         let queue = container.enter(|| {
             let mut queue = Queue::open()?;
             queue.bind(QUEUE)?;
-            queue.set_queue_max_len(QUEUE, LONGEST)?;
+            queue.set_queue_max_len(QUEUE, MAX_QUEUE_LENGTH)?;
             queue.set_nonblocking(true);
             Ok(queue)
         })?;
@@ -52,7 +54,7 @@ impl Delayed {
         })
     }
 
-    /// Delays what it receives from these.
+    /// Delays packets from `sources`.
     pub(super) fn delay(&mut self, sources: &[Ipv4Addr]) -> anyhow::Result<()> {
         for source in sources {
             let (source, queue) = (source.to_string(), QUEUE.to_string());
@@ -73,7 +75,7 @@ impl Delayed {
         Ok(())
     }
 
-    /// Lets packets go at once again.
+    /// Stops delaying packets.
     pub(super) fn end(self) -> anyhow::Result<()> {
         let deleted: Vec<_> = self
             .rules
@@ -90,7 +92,7 @@ impl Delayed {
     }
 }
 
-/// Rules of a container's network that still hand packets over.
+/// Returns the queueing rules that remain in a container's network namespace.
 pub(super) fn left(container: &Container) -> anyhow::Result<Vec<String>> {
     let rules = iptables(container, "-S", &[])?;
     Ok(rules
@@ -106,7 +108,7 @@ fn iptables(container: &Container, action: &str, rule: &[String]) -> anyhow::Res
     checked("iptables", output.context("a slow link needs iptables")?)
 }
 
-/// Gives each packet back after its time, and all that are left in the end.
+/// Releases each packet after the delay, and all remaining packets on shutdown.
 fn pass_on(mut queue: Queue, latency: Duration, ended: &AtomicBool) -> std::io::Result<()> {
     let mut waiting: VecDeque<(Instant, Message)> = VecDeque::new();
     loop {
@@ -126,6 +128,6 @@ fn pass_on(mut queue: Queue, latency: Duration, ended: &AtomicBool) -> std::io::
         if is_ended {
             return Ok(());
         }
-        std::thread::sleep(STEP);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

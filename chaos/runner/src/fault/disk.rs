@@ -1,4 +1,4 @@
-//! A disk that is full, or takes its time.
+//! Disk faults: a full disk and a slow disk.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -18,19 +18,19 @@ use super::breakage::Breakage;
 use crate::playground::{DATA, OWN_SITE, Pods, Project, checked};
 use crate::scenario::object::{IoAction, IoChaos, IoMethod};
 
-/// The least that a file takes.
+/// The minimum space that a file occupies.
 const BLOCK: i64 = 4096;
-/// What a server that goes on writing may find.
-const LEFT: u64 = 1 << 20;
-/// How long writes come through between two stops.
-const BREATH: Duration = Duration::from_millis(10);
-/// How long the probe writes until one write has to have waited.
+/// The free space tolerated on a full disk while the server keeps writing.
+const MAX_FREE_BYTES: u64 = 1 << 20;
+/// How long writes proceed between two freezes.
+const THAW_DURATION: Duration = Duration::from_millis(10);
+/// The timeout for the probe to observe a delayed write.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn prepare(project: &Project, pods: &Pods, chaos: &IoChaos) -> anyhow::Result<Box<dyn Breakage>> {
     let pods = pods.select(&chaos.selector, chaos.mode)?;
     if chaos.volume_path != Path::new(DATA) || pods.iter().any(|pod| pod.network != OWN_SITE) {
-        bail!("only {DATA} of {OWN_SITE} is a disk of its own");
+        bail!("only {DATA} of {OWN_SITE} is on a dedicated disk");
     }
     let folder = project.hardware()?.disk().to_path_buf();
     match (chaos.action, chaos.errno, chaos.delay, &chaos.methods[..]) {
@@ -46,13 +46,13 @@ pub(super) fn prepare(project: &Project, pods: &Pods, chaos: &IoChaos) -> anyhow
             stops: None,
         })),
         _ => bail!(
-            "played are a fault with errno {} for [write], and a latency with a delay for [write, fsync]",
+            "only a fault with errno {} for [write] and a latency with a delay for [write, fsync] are supported",
             Errno::ENOSPC as i32
         ),
     }
 }
 
-/// A file that takes all that is left.
+/// A file that fills the remaining space.
 struct Full {
     file: PathBuf,
 }
@@ -73,7 +73,7 @@ impl Breakage for Full {
 
     fn prove(&mut self) -> anyhow::Result<()> {
         let free = free(&self.file)?;
-        if free > LEFT {
+        if free > MAX_FREE_BYTES {
             bail!("{free} bytes are free");
         }
         Ok(())
@@ -90,11 +90,11 @@ impl Breakage for Full {
 }
 
 fn free(path: &Path) -> anyhow::Result<u64> {
-    let disk = statvfs(path).with_context(|| format!("looking at the disk of {}", path.display()))?;
+    let disk = statvfs(path).with_context(|| format!("reading the free space of {}", path.display()))?;
     Ok(disk.blocks_available() * disk.fragment_size())
 }
 
-/// Writes stop again and again for as long as one has to take.
+/// A slow disk, simulated by repeatedly freezing the file system for the length of the delay.
 struct Slow {
     folder: PathBuf,
     delay: Duration,
@@ -110,7 +110,7 @@ impl Breakage for Slow {
                 freeze("--freeze", &folder)?;
                 std::thread::sleep(delay);
                 freeze("--unfreeze", &folder)?;
-                std::thread::sleep(BREATH);
+                std::thread::sleep(THAW_DURATION);
             }
             Ok(())
         }));
@@ -120,7 +120,7 @@ impl Breakage for Slow {
     fn prove(&mut self) -> anyhow::Result<()> {
         let path = self.folder.join("chaos-slow");
         let mut longest = Duration::ZERO;
-        // A few writes in a row may all come before the first stop, or between two.
+        // Several consecutive writes may all fall before the first freeze, or between two freezes.
         let deadline = Instant::now() + PROOF_TIMEOUT;
         while longest < self.delay / 2 && Instant::now() < deadline {
             let began = Instant::now();
@@ -133,7 +133,7 @@ impl Breakage for Slow {
         }
         fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
         if longest < self.delay / 2 {
-            bail!("a write takes {longest:?} at most, and {:?} is meant", self.delay);
+            bail!("the slowest write took {longest:?}, expected {:?}", self.delay);
         }
         Ok(())
     }
@@ -146,7 +146,7 @@ impl Breakage for Slow {
             .map_err(|_| anyhow!("the thread that stops writes panicked"))
             .flatten();
         if ended.is_err() {
-            // It may have ended between a stop and its end.
+            // The thread may have exited while the file system was frozen.
             let _ = freeze("--unfreeze", &self.folder);
         }
         ended
@@ -155,7 +155,7 @@ impl Breakage for Slow {
 
 impl Drop for Slow {
     fn drop(&mut self) {
-        // A disk that stays frozen would keep docker from ending the server. What goes wrong here is said there.
+        // A frozen disk would prevent Docker from stopping the server. An error here surfaces at that point.
         let _ = self.heal();
     }
 }

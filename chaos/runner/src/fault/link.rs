@@ -1,4 +1,4 @@
-//! A look at what two containers can reach of each other: new TCP connections, one that was there before, and UDP, each way.
+//! Probes connectivity between two containers in each direction: new TCP connections, an established one, and UDP.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -8,17 +8,17 @@ use anyhow::{Context, bail};
 
 use crate::playground::Container;
 
-/// How long a byte may take before it counts as lost: TCP has sent it three times by then.
-const PATIENCE: Duration = Duration::from_millis(800);
+/// The timeout after which a byte counts as lost. TCP has sent it three times by then.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// What becomes of a connection.
+/// The result of probing a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reach {
-    /// It works.
+    /// The connection works.
     Open,
-    /// Nothing comes back.
+    /// The connection times out.
     Silent,
-    /// It is refused, or ended.
+    /// The connection is refused or reset.
     Refused,
 }
 
@@ -26,29 +26,30 @@ pub(super) enum Reach {
 pub(super) struct Line {
     from: Container,
     to: Container,
-    /// Takes connections, and reads nothing.
+    /// Accepts connections and never reads.
     _listener: TcpListener,
     address: SocketAddr,
-    /// Made before anything was broken: its two ends.
+    /// Both ends of a connection established before the fault.
     held: (TcpStream, TcpStream),
 }
 
 impl Line {
-    /// Makes a connection, and so shows that nothing is broken yet.
+    /// Connects, which also proves that the link works before the fault.
     pub(super) fn new(from: &Container, to: &Container) -> anyhow::Result<Self> {
         let (listener, address) = to.enter(|| {
             let listener = TcpListener::bind((to.address, 0))?;
             let address = listener.local_addr()?;
             Ok((listener, address))
         })?;
-        let broken = || format!("{} does not reach {}", from.service, to.service);
+        let broken = || format!("{} cannot reach {}", from.service, to.service);
         let held = from
-            .enter(|| TcpStream::connect_timeout(&address, PATIENCE))
+            .enter(|| TcpStream::connect_timeout(&address, PROBE_TIMEOUT))
             .with_context(broken)?;
         let (accepted, _) = listener.accept().with_context(broken)?;
         for end in [&held, &accepted] {
-            end.set_read_timeout(Some(PATIENCE)).context("setting a deadline")?;
-            end.set_nodelay(true).context("sending at once")?;
+            end.set_read_timeout(Some(PROBE_TIMEOUT))
+                .context("setting a deadline")?;
+            end.set_nodelay(true).context("setting TCP_NODELAY")?;
         }
         Ok(Self {
             from: from.clone(),
@@ -59,28 +60,31 @@ impl Line {
         })
     }
 
-    /// An error unless new connections, the old one and a datagram fare as they should.
+    /// Verifies that a new connection, the established connection and a datagram all behave as `expected`.
     pub(super) fn check(&mut self, expected: Reach) -> anyhow::Result<()> {
         let datagram = self.send_datagrams(1)?;
         let address = self.address;
-        let new = self.from.enter(|| Ok(TcpStream::connect_timeout(&address, PATIENCE)))?;
+        let new = self
+            .from
+            .enter(|| Ok(TcpStream::connect_timeout(&address, PROBE_TIMEOUT)))?;
         let new = reach(new.map(drop));
         let old = match reach(self.round_trip().map(drop)) {
-            // The end that wrote was told, and the other one waits.
+            // Only the writing end received the error; the reading end times out.
             Reach::Silent if self.held.0.take_error().context("reading an error")?.is_some() => Reach::Refused,
             seen @ (Reach::Open | Reach::Silent | Reach::Refused) => seen,
         };
         if (new, old) != (expected, expected) {
             bail!(
-                "from {} to {}: a new connection is {new:?} and an old one is {old:?}, where {expected:?} was meant",
+                "from {} to {}: a new connection is {new:?} and an established one is {old:?}, expected {expected:?}",
                 self.from.service,
                 self.to.service
             );
         }
-        // It was sent before the packets of both connections, so that it is not waited for where those were in vain.
+        // The datagram was sent before the packets of both connections, so there is no need to wait for it if those did
+        // not arrive.
         let is_open = expected == Reach::Open;
         datagram
-            .set_read_timeout(Some(PATIENCE))
+            .set_read_timeout(Some(PROBE_TIMEOUT))
             .context("setting a deadline")?;
         datagram.set_nonblocking(!is_open).context("reading without waiting")?;
         if datagram.recv(&mut [0]).is_ok() != is_open {
@@ -93,27 +97,27 @@ impl Line {
         Ok(())
     }
 
-    /// Sends so many datagrams, and gives the socket that they are sent to.
+    /// Sends `count` datagrams and returns the receiving socket.
     pub(super) fn send_datagrams(&self, count: u32) -> anyhow::Result<UdpSocket> {
         let (from, to) = (&self.from, &self.to);
         let receiver = to.enter(|| UdpSocket::bind((to.address, 0)))?;
         let sender = from.enter(|| UdpSocket::bind((from.address, 0)))?;
         let address = receiver.local_addr().context("a datagram's address")?;
         for _ in 0..count {
-            // Where the packet filter of the sender drops it, the call says so.
+            // The call fails if the sender's packet filter drops the datagram.
             let _ = sender.send_to(&[1], address);
         }
         Ok(receiver)
     }
 
-    /// Waits so much longer for each byte of the connection that was there before.
+    /// Extends the established connection's read timeout by `latency`.
     pub(super) fn allow(&self, latency: Duration) -> std::io::Result<()> {
-        let patience = Some(PATIENCE + latency);
+        let patience = Some(PROBE_TIMEOUT + latency);
         self.held.0.set_read_timeout(patience)?;
         self.held.1.set_read_timeout(patience)
     }
 
-    /// How long a byte takes there, and how long back.
+    /// Measures the one-way latency in each direction.
     pub(super) fn round_trip(&mut self) -> std::io::Result<(Duration, Duration)> {
         let began = Instant::now();
         let (near, far) = (&mut self.held.0, &mut self.held.1);
@@ -130,7 +134,7 @@ impl Line {
     pub(super) fn transfer(&mut self, bytes: usize) -> std::io::Result<Duration> {
         let began = Instant::now();
         let (near, far) = (&mut self.held.0, &mut self.held.1);
-        far.set_read_timeout(Some(PATIENCE * 10))?;
+        far.set_read_timeout(Some(PROBE_TIMEOUT * 10))?;
         std::thread::scope(|scope| {
             let sent = scope.spawn(|| near.write_all(&vec![1; bytes]));
             let read = far.read_exact(&mut vec![0; bytes]);

@@ -1,4 +1,4 @@
-//! Faults: each object of a scenario is applied to the containers that it means, proven to be what it says, and ended.
+//! Faults: each object of a scenario is applied to the containers that it selects, verified, and removed.
 //!
 //! ```text
 //! object, pods ─► prepare ─► begin ─► prove: is it so, seen from both ends? ─► … ─► heal
@@ -21,21 +21,22 @@ use crate::scenario::Shape;
 use crate::scenario::object::{Fault, Object};
 pub(crate) use breakage::Breakage;
 
-/// What a container's network still has of a fault.
+/// Returns the fault rules that remain in a container's network namespace.
 pub(crate) fn left(container: &Container) -> anyhow::Result<Vec<String>> {
     let mut left = container.filters(cut::TABLE)?;
     left.extend(delay::left(container)?);
     Ok(left)
 }
 
-/// An error unless both containers can connect to each other.
+/// Verifies that both containers can connect to each other.
 pub(crate) fn reach_each_other(one: &Container, other: &Container) -> anyhow::Result<()> {
     let connect = || link::Line::new(one, other).and_then(|_| link::Line::new(other, one));
-    // The kernel may need a second to find the hardware address of a container that has just started. What a fault has left stays.
+    // The kernel may need a second to resolve the MAC address of a container that has just started. A leftover fault
+    // would persist beyond that.
     connect().or_else(|_| connect()).or_else(|_| connect()).map(drop)
 }
 
-/// Makes ready to break what an object says.
+/// Prepares the fault that an object describes.
 pub(crate) fn prepare<'a>(
     project: &'a Project,
     pods: &Pods,

@@ -1,4 +1,4 @@
-//! Names that are not found: questions to the name server of a container's network are refused.
+//! DNS failures: queries to the name server of a container's network are refused.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
@@ -12,15 +12,15 @@ use crate::scenario::object::{DnsAction, DnsChaos};
 
 /// Docker's name server, as each container sees it.
 const NAME_SERVER: (Ipv4Addr, u16) = (Ipv4Addr::new(127, 0, 0, 11), 53);
-/// How long an answer may take.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// A question for the address of `kube-apiserver`: header, name, type A, class IN.
-const QUESTION: &[u8] = b"\x12\x34\x01\x00\x00\x01\x00\x00\x00\x00\x00\x00\x0ekube-apiserver\x00\x00\x01\x00\x01";
+/// The timeout for a DNS response.
+const DNS_TIMEOUT: Duration = Duration::from_secs(2);
+/// A query for the address of `kube-apiserver`: header, name, type A, class IN.
+const DNS_QUERY: &[u8] = b"\x12\x34\x01\x00\x00\x01\x00\x00\x00\x00\x00\x00\x0ekube-apiserver\x00\x00\x01\x00\x01";
 
-/// Containers that find no name.
+/// Containers in which DNS lookups fail.
 struct DnsFault {
     containers: Vec<Container>,
-    /// How many of them have the rules.
+    /// The number of containers in which the rules are installed.
     cut: usize,
 }
 
@@ -30,8 +30,8 @@ pub(super) fn prepare(project: &Project, pods: &Pods, chaos: &DnsChaos) -> anyho
     let containers: anyhow::Result<Vec<_>> = pods.iter().map(|pod| Container::of(project, &pod.network)).collect();
     let containers = containers?;
     for container in &containers {
-        if !finds_names(container)? {
-            bail!("{} found no name before", container.service);
+        if !can_resolve_names(container)? {
+            bail!("DNS lookups in {} failed before the fault", container.service);
         }
     }
     Ok(Box::new(DnsFault { containers, cut: 0 }))
@@ -40,7 +40,7 @@ pub(super) fn prepare(project: &Project, pods: &Pods, chaos: &DnsChaos) -> anyho
 impl Breakage for DnsFault {
     fn begin(&mut self) -> anyhow::Result<()> {
         for container in &self.containers {
-            // Before docker leads the question to a port of its own.
+            // The rule must run before Docker redirects the query to its own port.
             container.filter(&format!(
                 "table inet {TABLE}_names {{\n  chain out {{\n    type filter hook output priority -150;\n    udp dport 53 reject\n    \
                  tcp dport 53 reject with tcp reset\n  }}\n}}\n"
@@ -52,15 +52,15 @@ impl Breakage for DnsFault {
 
     fn prove(&mut self) -> anyhow::Result<()> {
         for container in &self.containers {
-            if finds_names(container)? {
-                bail!("{} still finds names", container.service);
+            if can_resolve_names(container)? {
+                bail!("DNS lookups in {} still succeed", container.service);
             }
         }
         Ok(())
     }
 
     fn heal(&mut self) -> anyhow::Result<()> {
-        // Each that is done is done: a second attempt begins with the one that has failed.
+        // Track progress, so that a retry resumes at the container that failed.
         while let Some(container) = self.cut.checked_sub(1).and_then(|last| self.containers.get(last)) {
             container.filter(&format!("delete table inet {TABLE}_names\n"))?;
             self.cut -= 1;
@@ -69,12 +69,12 @@ impl Breakage for DnsFault {
     }
 }
 
-fn finds_names(container: &Container) -> anyhow::Result<bool> {
+fn can_resolve_names(container: &Container) -> anyhow::Result<bool> {
     let answer = container.enter(|| {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
-        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(DNS_TIMEOUT))?;
         socket.connect(NAME_SERVER)?;
-        Ok(socket.send(QUESTION).and_then(|_| socket.recv(&mut [0; 512])).is_ok())
+        Ok(socket.send(DNS_QUERY).and_then(|_| socket.recv(&mut [0; 512])).is_ok())
     });
-    answer.context("asking for a name")
+    answer.context("sending a DNS query")
 }

@@ -1,4 +1,4 @@
-//! Pods and containers that die, stay away or stand still.
+//! Faults that kill, stop or freeze pods and containers.
 
 use std::time::{Duration, Instant};
 
@@ -11,35 +11,36 @@ use crate::playground::{Pods, Project, docker};
 use crate::scenario::Shape;
 use crate::scenario::object::{PodAction, PodChaos};
 
-/// How long a container may take until another has taken its place.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Pause between two looks.
-const INTERVAL: Duration = Duration::from_millis(100);
+/// The timeout for a container to be replaced.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
+/// The interval between polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What happens to some containers.
+/// A process fault on a set of containers.
 struct Away<'a> {
     project: &'a Project,
     services: Vec<String>,
-    /// Their containers, looked up before: docker takes longer for that than a short run lasts.
+    /// The containers, resolved in advance because Docker's lookup takes longer than a short run.
     containers: Vec<String>,
     how: How,
-    /// What docker said of them before.
+    /// The containers' states before the fault.
     before: Vec<State>,
-    /// Whether they have to be brought back.
+    /// Whether the containers must be restored.
     is_away: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum How {
-    /// They are asked to end, and killed when they take longer than this. Docker starts them again, as the kubelet does.
+    /// The containers are asked to stop, and are killed after this grace period. Docker restarts them, as the kubelet
+    /// would.
     Ended(Duration),
-    /// They are killed, and stay away.
+    /// The containers are killed and stay down.
     Stopped,
-    /// They stand still.
+    /// The containers are frozen.
     Frozen,
 }
 
-/// A container at one moment.
+/// A snapshot of a container's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct State {
     status: String,
@@ -62,7 +63,7 @@ pub(super) fn prepare<'a>(
         services.extend(named.map(|(_, service)| service.clone()));
     }
     if services.is_empty() {
-        bail!("containerNames: none of {:?} is there", chaos.container_names);
+        bail!("containerNames: none of {:?} exists", chaos.container_names);
     }
     let how = match (chaos.action, shape) {
         (_, Shape::Frozen) => How::Frozen,
@@ -82,7 +83,7 @@ pub(super) fn prepare<'a>(
 }
 
 impl Away<'_> {
-    /// The containers that have their places now: an upgrade makes others.
+    /// Returns the services' current containers, which an upgrade replaces.
     fn containers(&self) -> anyhow::Result<Vec<String>> {
         containers(self.project, &self.services)
     }
@@ -137,14 +138,14 @@ impl Breakage for Away<'_> {
             }
             if patience.take_if(|grace| began.elapsed() > *grace).is_some() {
                 for state in now.iter().filter(|state| self.before.contains(state)) {
-                    // It may have ended in this moment.
+                    // The container may have just exited.
                     let _ = state.send(Signal::SIGKILL);
                 }
             }
-            if began.elapsed() > PATIENCE {
-                bail!("docker says {now:?} after {PATIENCE:?}");
+            if began.elapsed() > RESTART_TIMEOUT {
+                bail!("Docker reports {now:?} after {RESTART_TIMEOUT:?}");
             }
-            std::thread::sleep(INTERVAL);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -163,17 +164,17 @@ impl Breakage for Away<'_> {
 }
 
 impl State {
-    /// Sends its process a signal. Past docker: its own way takes so long that a short run is over by then.
+    /// Signals the container's process directly, because a short run would complete before Docker delivered the signal.
     fn send(&self, signal: Signal) -> anyhow::Result<()> {
-        // To a process 0 it would go to the runner and all that it has started.
+        // A signal to PID 0 would go to the runner's whole process group.
         if self.pid == 0 {
-            bail!("it does not run");
+            bail!("the container is not running");
         }
         kill(Pid::from_raw(self.pid), signal).with_context(|| format!("sending {signal} to process {}", self.pid))
     }
 }
 
-/// A pod wakes as a whole: its sidecar does not sleep on for as long as docker takes for each of the others.
+/// Resumes the containers in parallel, so that a pod's sidecar does not stay frozen while Docker resumes the others.
 fn wake(containers: &[String]) -> anyhow::Result<()> {
     std::thread::scope(|scope| {
         let woken: Vec<_> = containers
@@ -182,7 +183,7 @@ fn wake(containers: &[String]) -> anyhow::Result<()> {
             .collect();
         woken.into_iter().try_for_each(|one| match one.join() {
             Ok(woken) => woken.map(drop),
-            Err(_) => bail!("waking a container ended in a panic"),
+            Err(_) => bail!("a thread panicked while resuming a container"),
         })
     })
 }
@@ -205,6 +206,6 @@ fn states(containers: &[String]) -> anyhow::Result<Vec<State>> {
     };
     let states = said
         .lines()
-        .map(|line| state(line).with_context(|| format!("docker says {line:?}")));
+        .map(|line| state(line).with_context(|| format!("unexpected output from Docker: {line:?}")));
     states.collect()
 }

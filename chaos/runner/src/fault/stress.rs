@@ -1,4 +1,4 @@
-//! Processors that others keep busy. No container has a share of its own, so a loop anywhere on the machine takes from all of them.
+//! CPU stress. No container has reserved CPU, so a busy loop anywhere on the machine affects all of them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,8 +9,8 @@ use anyhow::{anyhow, bail};
 use super::breakage::Breakage;
 use crate::scenario::object::StressChaos;
 
-/// Loops for each processor, so that no other process has one alone.
-const EACH: usize = 2;
+/// Busy loops per CPU, so that no other process has a CPU to itself.
+const LOOPS_PER_CPU: usize = 2;
 
 /// Busy loops.
 struct Busy {
@@ -20,8 +20,8 @@ struct Busy {
 }
 
 pub(super) fn prepare(chaos: &StressChaos) -> Box<dyn Breakage> {
-    // What is said may be too few to keep a large machine busy.
-    let enough = available_parallelism().map_or(EACH, |processors| processors.get() * EACH);
+    // The requested number of workers may be too low to saturate a large machine.
+    let enough = available_parallelism().map_or(LOOPS_PER_CPU, |processors| processors.get() * LOOPS_PER_CPU);
     Box::new(Busy {
         workers: chaos.stressors.cpu.workers.max(enough),
         ended: Arc::default(),

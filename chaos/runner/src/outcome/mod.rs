@@ -1,4 +1,4 @@
-//! What a scenario came to: what was measured, which bound was broken, and what its picture is drawn from.
+//! The outcome of a scenario: measurements, violated bounds and the data for its timeline chart.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,38 +16,38 @@ use crate::scenario::{Bounds, Scenario};
 use crate::scene::Window;
 use crate::writable::{self, Looks};
 
-/// How finely writes are counted for the picture.
+/// The width of the buckets in which writes are counted for the chart.
 pub(crate) const SLOT_MS: i32 = 250;
 
-/// The end of a scenario.
+/// The outcome of a scenario.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Outcome {
     /// The scenario's name.
     pub(crate) name: String,
-    /// What was broken.
+    /// A description of the faults.
     pub(crate) breaks: String,
-    /// What the group did meanwhile, beside the clients' writes.
+    /// The group's activity during the fault, other than client writes.
     pub(crate) while_it: String,
-    /// How it ended.
+    /// Whether the scenario passed.
     pub(crate) result: Result,
-    /// How long it took, from a group that is whole to one that is whole again, with a second try where there was one.
+    /// The time from a healthy group to a recovered group, including any retry.
     pub(crate) took_s: f64,
-    /// Why each try before this one showed nothing.
+    /// Why each earlier attempt was inconclusive.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) earlier_tries: Vec<String>,
-    /// What was measured; absent when nothing was shown.
+    /// The measurements; absent if none could be taken.
     #[serde(flatten)]
     pub(crate) verdict: Option<Verdict>,
-    /// What each server acknowledged, and what became of it.
+    /// The outcome of acknowledged writes, per server.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) servers: Vec<ServerReport>,
-    /// What each client was told, and what became of it.
+    /// The outcome of acknowledged writes, per client.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) clients: Vec<WriterReport>,
-    /// What the picture is drawn from.
+    /// The data for the timeline chart.
     #[serde(skip)]
     pub(crate) course: Option<Course>,
-    /// The ledger's report, as it prints it.
+    /// The ledger's report as text.
     #[serde(skip)]
     pub(crate) table: String,
 }
@@ -58,75 +58,76 @@ pub(crate) struct Outcome {
 pub(crate) enum Result {
     /// Every bound held.
     Passed,
-    /// Some did not.
+    /// At least one bound was violated.
     Failed(Vec<String>),
-    /// The fault was not what it says, or could not be played here.
+    /// The fault did not have its declared effect, or cannot be injected here.
     Inconclusive(String),
 }
 
-/// What was measured.
+/// A scenario's measurements.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Verdict {
-    /// Writes that clients were promised.
+    /// The number of acknowledged writes.
     pub(crate) acknowledged: u64,
-    /// How long two sites took writes at once.
+    /// How long two sites accepted writes at once.
     pub(crate) overlap_s: f64,
-    /// How long they did so from the Service's clients alone: from those that held their connections, and from one that was restarted.
+    /// The overlap seen by Service clients only: those that kept their connections, and one that was restarted.
     pub(crate) service_overlap_s: f64,
-    /// The longest time in which the servers of two sites were open at once, whether or not a client could be told of a write by both.
+    /// The longest time in which two servers were writable at once, whether or not both could acknowledge writes.
     pub(crate) open_at_once_s: f64,
     /// Acknowledged writes that no site has.
     pub(crate) gone: u64,
-    /// Acknowledged writes whose id is another one's.
+    /// Acknowledged writes whose id now belongs to another write.
     pub(crate) stolen: u64,
-    /// The longest time in which no client could write.
+    /// The longest write outage.
     pub(crate) without_writer_s: f64,
-    /// Half of these times were no longer.
+    /// The median write outage.
     pub(crate) outage_p50_s: f64,
-    /// 99 of 100 were no longer.
+    /// The 99th percentile write outage.
     pub(crate) outage_p99_s: f64,
-    /// From the end of the last fault until every site followed again; absent when that did not come.
+    /// The time from the end of the last fault until every replica was replicating again; absent if that never
+    /// happened.
     pub(crate) whole_again_s: Option<f64>,
-    /// Planned failovers that were asked for, and how they ended.
+    /// The requested planned failovers and their outcomes.
     pub(crate) runs: Vec<String>,
-    /// What has to hold whatever is broken: one writer, no lost write, and a group that comes back.
+    /// Violated invariants, which apply under any fault: a single writer, no data loss, and recovery of the group.
     #[serde(skip)]
     pub(crate) broken_promises: Vec<String>,
-    /// Bounds that were set for just what is broken: how long no client can write, and which site is the primary.
+    /// Violated scenario-specific bounds: the length of the write outage, and which site is the primary.
     #[serde(skip)]
     pub(crate) broken_bounds: Vec<String>,
 }
 
-/// The scenario as it went, in time.
+/// A scenario's timeline.
 #[derive(Clone, Debug)]
 pub(crate) struct Course {
-    /// The first moment.
+    /// The start of the timeline.
     pub(crate) from: Timestamp,
-    /// The last.
+    /// The end of the timeline.
     pub(crate) to: Timestamp,
-    /// Acknowledged writes of each site: how many in each slot, by the slot's beginning.
+    /// The number of acknowledged writes per site and bucket, keyed by the start of the bucket.
     pub(crate) writes: BTreeMap<String, BTreeMap<Timestamp, u32>>,
-    /// When two sites took writes.
+    /// The intervals in which two sites accepted writes.
     pub(crate) overlaps: Vec<(Timestamp, Timestamp)>,
-    /// What was broken.
+    /// The intervals in which faults were active.
     pub(crate) faults: Vec<Window>,
-    /// What the group said of itself.
+    /// The observed state of the group.
     pub(crate) seen: Seen,
 }
 
 impl Verdict {
-    /// Compares what clients saw with what has to hold. Where a lost primary may take writes with it, it may take those that it says it had
-    /// alone, and no other.
+    /// Checks the clients' measurements against the bounds. If data loss is allowed, a lost primary may lose only as
+    /// many writes as it reports errant transactions.
     pub(crate) fn new(bounds: &Bounds, excused: Option<&Parted>, seen: &Measured) -> Self {
         let mut promises = Vec::new();
         let mut broken = Vec::new();
         let without_writer_s = seen.outage_s(100);
-        promises.extend(too_long(
+        promises.extend(check_duration(
             "two sites took writes at once",
             seen.overlap_s,
             bounds.overlap,
         ));
-        broken.extend(too_long(
+        broken.extend(check_duration(
             "no client could write",
             without_writer_s,
             bounds.without_writer,
@@ -134,7 +135,7 @@ impl Verdict {
         let at_least_s = bounds.without_writer_at_least.as_secs_f64();
         if without_writer_s < at_least_s {
             broken.push(format!(
-                "clients could write but for {without_writer_s:.3} s, where the primary was to be fenced for {at_least_s} s"
+                "the write outage lasted only {without_writer_s:.3} s; expected the primary to be fenced for at least {at_least_s} s"
             ));
         }
         let counts = [
@@ -146,17 +147,18 @@ impl Verdict {
                 counts
                     .into_iter()
                     .filter(|(_, seen, bound)| seen > bound)
-                    .map(|(what, seen, bound)| format!("{seen} acknowledged writes are {what}; {bound} is the most")),
+                    .map(|(what, seen, bound)| format!("{seen} acknowledged writes are {what} (limit {bound})")),
             ),
             Some(parted) => promises.extend(seen.lost.iter().filter_map(|(site, lost)| {
                 let alone = parted.get(site).copied().unwrap_or_default();
-                let said =
-                    format!("{lost} writes that {site} acknowledged are lost, where it had {alone} transactions alone");
-                (*lost > alone).then_some(said)
+                let message = format!(
+                    "{lost} writes that {site} acknowledged are lost, but it had only {alone} errant transactions"
+                );
+                (*lost > alone).then_some(message)
             })),
         }
         if !seen.ended {
-            promises.push("clients of the Service cannot write any more".to_owned());
+            promises.push("clients of the Service can no longer write".to_owned());
         }
         if !seen.agrees {
             promises.push("the sites hold different rows".to_owned());
@@ -179,40 +181,42 @@ impl Verdict {
         }
     }
 
-    /// A promotion breaks a bound where the primary has to stay.
+    /// Records a violation if a site was promoted although the primary must not change.
     pub(crate) fn compare_promotion(&mut self, bounds: &Bounds, was_promoted: bool) {
         if was_promoted && bounds.primary_stays {
-            let said = "a site was promoted in place of a primary that was well";
-            self.broken_bounds.push(said.to_owned());
+            let message = "a site was promoted although the primary was healthy";
+            self.broken_bounds.push(message.to_owned());
         }
     }
 
-    /// Compares for how long the servers of two sites were open at once with how long they may be.
+    /// Checks how long two servers were writable at once against `limit`.
     pub(crate) fn compare_open(&mut self, looks: &Looks, limit: Duration) {
-        // Each scenario begins with a group that answers. Sites that were never seen would pass for ones that were never open.
+        // Every scenario starts with a responsive group. Without this check, a site that was never observed would count
+        // as never writable.
         let unseen = looks.iter().filter(|(_, looks)| !writable::has_answered(looks));
-        self.broken_promises.extend(
-            unseen.map(|(site, _)| format!("the server of {site} was never seen: who takes writes is not known")),
-        );
+        self.broken_promises.extend(unseen.map(|(site, _)| {
+            format!("the server of {site} was never seen, so it is unknown which sites were writable")
+        }));
         let longest = writable::at_once(looks)
             .into_iter()
             .max_by_key(writable::AtOnce::lasted);
         if let Some(longest) = longest {
             let [one, other] = longest.sites;
             self.open_at_once_s = longest.lasted().as_secs_f64();
-            let what = format!("the servers of {one} and {other} were open at once");
-            self.broken_promises.extend(too_long(&what, self.open_at_once_s, limit));
+            let what = format!("the servers of {one} and {other} were writable at once");
+            self.broken_promises
+                .extend(check_duration(&what, self.open_at_once_s, limit));
         }
     }
 }
 
-fn too_long(what: &str, seen_s: f64, bound: Duration) -> Option<String> {
+fn check_duration(what: &str, seen_s: f64, bound: Duration) -> Option<String> {
     let bound_s = bound.as_secs_f64();
-    (seen_s > bound_s).then(|| format!("{what} for {seen_s:.3} s; {bound_s} s is the most"))
+    (seen_s > bound_s).then(|| format!("{what} for {seen_s:.3} s (limit {bound_s} s)"))
 }
 
 impl Outcome {
-    /// A scenario that was judged.
+    /// Builds the outcome of an evaluated scenario.
     pub(crate) fn new(
         scenario: &Scenario,
         verdict: Verdict,
@@ -229,8 +233,8 @@ impl Outcome {
         }
     }
 
-    /// The same without a picture. Where the fault was not what it says, a time that was too long may come from that; two writers, lost
-    /// writes and a group that does not come back are a failure there too.
+    /// Like `new`, without a timeline. If the fault did not have its declared effect, that may explain an exceeded time
+    /// limit. Two writers, data loss and a group that does not recover are still failures.
     pub(crate) fn judged(scenario: &Scenario, verdict: Verdict, nothing_shown: Option<anyhow::Error>) -> Self {
         let broken = verdict.broken_promises.iter().chain(&verdict.broken_bounds).cloned();
         let broken: Vec<String> = broken.collect();
@@ -239,9 +243,9 @@ impl Outcome {
             None => Result::Failed(broken),
             Some(why) if broken.is_empty() => Result::Inconclusive(format!("{why:#}")),
             Some(why) if verdict.broken_promises.is_empty() => {
-                Result::Inconclusive(format!("{why:#}; beside that: {}", broken.join("; ")))
+                Result::Inconclusive(format!("{why:#}; also: {}", broken.join("; ")))
             }
-            Some(why) => Result::Failed(broken.into_iter().chain([format!("beside that: {why:#}")]).collect()),
+            Some(why) => Result::Failed(broken.into_iter().chain([format!("also: {why:#}")]).collect()),
         };
         Self {
             result,
@@ -250,7 +254,7 @@ impl Outcome {
         }
     }
 
-    /// A scenario that could not be judged.
+    /// Builds the outcome of a scenario that could not be evaluated.
     pub(crate) fn inconclusive(scenario: &Scenario, why: String) -> Self {
         let Scenario {
             during,
@@ -274,7 +278,7 @@ impl Outcome {
         }
     }
 
-    /// A scenario after which nothing could be judged any more.
+    /// Builds the outcome of a scenario that failed so badly that nothing could be evaluated.
     pub(crate) fn failed(scenario: &Scenario, why: String) -> Self {
         Self {
             result: Result::Failed(vec![why]),
@@ -282,7 +286,7 @@ impl Outcome {
         }
     }
 
-    /// Adds what the scenario has not kept.
+    /// Adds a failure reason.
     pub(crate) fn fail(&mut self, why: String) {
         match &mut self.result {
             Result::Failed(all) => all.push(why),
@@ -290,7 +294,7 @@ impl Outcome {
         }
     }
 
-    /// Whether the group was whole again afterwards, as far as anything is known of it.
+    /// Whether the group recovered. True if there are no measurements.
     pub(crate) fn is_whole_again(&self) -> bool {
         let verdict = self.verdict.as_ref();
         verdict.is_none_or(|verdict| verdict.whole_again_s.is_some())
@@ -333,7 +337,7 @@ impl Course {
 }
 
 impl Course {
-    /// When a site's server was open for writes.
+    /// Returns the intervals in which a site's server was writable.
     pub(crate) fn was_open(&self, site: &str) -> impl Iterator<Item = (Timestamp, Timestamp)> {
         let looks = self.seen.looks.get(site);
         looks.into_iter().flat_map(|looks| writable::open(looks))
@@ -364,7 +368,7 @@ impl fmt::Display for Outcome {
             Result::Failed(why) => why,
             Result::Inconclusive(why) => std::slice::from_ref(why),
         };
-        // A reason may end with the whole status of the group, which is for the report.
+        // A reason may end with the group's full status, which belongs only in the report.
         reasons
             .iter()
             .filter_map(|why| why.lines().next())

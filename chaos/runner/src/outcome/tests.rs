@@ -1,4 +1,4 @@
-//! Which measurements break which bound.
+//! Tests for checking measurements against bounds.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ metadata:
 spec: { action: pod-kill, mode: one, selector: { labelSelectors: { a: b } } }
 ";
 
-fn well() -> Measured {
+fn healthy() -> Measured {
     Measured {
         acknowledged: 500,
         outages_s: vec![0.2, 0.3, 9.5],
@@ -43,18 +43,19 @@ fn well() -> Measured {
     }
 }
 
-/// A primary that had to be fenced for a time, and was not, has kept taking writes. report: B45
+/// If a primary should have been fenced for a while but kept accepting writes, the bound is violated. report: B45
 #[test]
 fn a_fence_that_did_not_come_is_named() {
     let bounds = Bounds {
         without_writer_at_least: Duration::from_secs(10),
         ..BOUNDS
     };
-    let verdict = Verdict::new(&bounds, None, &well());
+    let verdict = Verdict::new(&bounds, None, &healthy());
     assert!(verdict.broken_bounds[0].contains("9.500 s"), "{verdict:?}");
 }
 
-/// Each bound is compared, and a lost primary may take no more with it than it had alone. spec: SB-06; report: B70
+/// Each bound is checked, and a lost primary may lose no more writes than it has errant transactions.
+/// spec: SB-06; report: B70
 #[test]
 fn broken_bounds_are_named() {
     let parted = |count| Parted::from([("iad".to_owned(), count)]);
@@ -62,12 +63,12 @@ fn broken_bounds_are_named() {
         let verdict = Verdict::new(&BOUNDS, excused.as_ref(), seen);
         [verdict.broken_promises, verdict.broken_bounds].concat().join("; ")
     };
-    assert_eq!(broken(None, &well()), "");
+    assert_eq!(broken(None, &healthy()), "");
     let lost = Measured {
         gone: 3,
         stolen: 2,
         lost: parted(5),
-        ..well()
+        ..healthy()
     };
     assert_eq!(broken(Some(parted(5)), &lost), "");
     assert!(broken(Some(parted(4)), &lost).contains("5 writes that iad acknowledged are lost"));
@@ -76,29 +77,35 @@ fn broken_bounds_are_named() {
         (
             Measured {
                 overlap_s: 0.1,
-                ..well()
+                ..healthy()
             },
             "two sites took writes at once for 0.100 s",
         ),
         (
             Measured {
                 outages_s: vec![20.5],
-                ..well()
+                ..healthy()
             },
             "no client could write for 20.500 s",
         ),
-        (Measured { ended: false, ..well() }, "cannot write any more"),
+        (
+            Measured {
+                ended: false,
+                ..healthy()
+            },
+            "can no longer write",
+        ),
         (
             Measured {
                 agrees: false,
-                ..well()
+                ..healthy()
             },
             "different rows",
         ),
         (
             Measured {
                 acknowledged: 0,
-                ..well()
+                ..healthy()
             },
             "no write was acknowledged",
         ),
@@ -108,7 +115,8 @@ fn broken_bounds_are_named() {
     }
 }
 
-/// A fault that was not what it says excuses a time that was too long, but no lost write and no group that stays in pieces. report: B76
+/// A fault with the wrong effect excuses an exceeded time limit, but not data loss or a group that does not recover.
+/// report: B76
 #[test]
 fn a_wrong_fault_excuses_no_loss() {
     let scenarios = Scenario::read("kill", KILL).unwrap();
@@ -118,10 +126,10 @@ fn a_wrong_fault_excuses_no_loss() {
     };
     let slow = Measured {
         outages_s: vec![30.0],
-        ..well()
+        ..healthy()
     };
     let Result::Inconclusive(said) = judged(&slow) else {
-        panic!("a time that was too long is taken for a failure");
+        panic!("an exceeded time limit was wrongly treated as a failure");
     };
     assert!(
         said.contains("the pod runs") && said.contains("no client could write"),
@@ -131,15 +139,15 @@ fn a_wrong_fault_excuses_no_loss() {
     assert!(matches!(judged(&lost), Result::Failed(why) if why.len() == 3));
     let apart = Measured {
         agrees: false,
-        ..well()
+        ..healthy()
     };
     assert!(matches!(judged(&apart), Result::Failed(_)));
 }
 
-/// Of three outages the second is the median and the last the 99th percentile; without any both are nothing.
+/// Of three outages, the second is the median and the last is the 99th percentile. With no outages both are zero.
 #[test]
 fn outages_are_ranked() {
-    let verdict = Verdict::new(&BOUNDS, None, &well());
+    let verdict = Verdict::new(&BOUNDS, None, &healthy());
     assert_eq!((verdict.outage_p50_s, verdict.outage_p99_s), (0.3, 9.5));
     let none = Verdict::new(&BOUNDS, None, &Measured::default());
     assert_eq!((none.outage_p50_s, none.without_writer_s), (0.0, 0.0));

@@ -9,12 +9,12 @@ use super::group::{BUDGET, ComposeGroup, INTERVAL};
 use super::pods::SITES;
 
 const PORT: u16 = 6379;
-/// How long a cache may take for one answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// The timeout for one response from a cache.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl ComposeGroup<'_> {
-    /// Makes Valkey's replicas connect anew, and waits until no link is down. Valkey keeps a connection through a cut, and TCP leaves it silent
-    /// for up to as long again: a part of one scenario's fault would last into the next one.
+    /// Forces Valkey replicas to reconnect, and waits until all links are up. Valkey keeps a connection through a
+    /// partition, and TCP backoff can stall it for as long again, so one scenario's fault would leak into the next.
     pub(crate) async fn reconnect_caches(&self) -> anyhow::Result<()> {
         let mut caches = Vec::new();
         for site in SITES {
@@ -22,7 +22,8 @@ impl ComposeGroup<'_> {
             if cmd("INFO").query::<String>(&mut cache)?.contains("dragonfly_version") {
                 continue;
             }
-            // At both ends: a master would go on listing the silent connection, and wait for that one in a handover.
+            // Kill the connection at both ends. A master would keep listing the stalled connection and wait for it in a
+            // handover.
             for end in ["master", "replica"] {
                 cmd("CLIENT").arg(&["KILL", "TYPE", end]).exec(&mut cache)?;
             }
@@ -36,7 +37,7 @@ impl ComposeGroup<'_> {
             {
                 ensure!(
                     began.elapsed() < BUDGET,
-                    "the cache of {site} does not follow after {BUDGET:?}"
+                    "the cache of {site} is not replicating after {BUDGET:?}"
                 );
                 tokio::time::sleep(INTERVAL).await;
             }
@@ -48,8 +49,8 @@ impl ComposeGroup<'_> {
         let settings = std::fs::read_to_string(self.project.volume("caches")?.join("valkey.conf"))?;
         let password = settings.lines().find_map(|line| line.strip_prefix("requirepass "));
         let client = Client::open((self.own_address(site)?.ip().to_string(), PORT))?;
-        let mut cache = client.get_connection_with_timeout(PATIENCE)?;
-        cache.set_read_timeout(Some(PATIENCE))?;
+        let mut cache = client.get_connection_with_timeout(RESPONSE_TIMEOUT)?;
+        cache.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         cmd("AUTH")
             .arg(password.context("valkey.conf has no password")?)
             .exec(&mut cache)?;

@@ -1,4 +1,4 @@
-//! A container as its machine sees it: its process, and its network from inside.
+//! A container as seen from the host: its process and its network namespace.
 
 use std::io::Write;
 use std::net::Ipv4Addr;
@@ -12,22 +12,22 @@ use super::project::{Project, checked, docker};
 
 /// The network by which containers of different sites reach each other.
 const NETWORK: &str = "sites";
-/// What entering a network takes.
+/// The prerequisites for entering a network namespace.
 const NEEDS: &str = "this needs root, nsenter and nft (Debian: util-linux, nftables)";
 
 /// A running container.
 #[derive(Clone, Debug)]
 pub struct Container {
-    /// The compose file's name for it.
+    /// The Compose service name.
     pub service: String,
-    /// Its address for the other sites.
+    /// The container's address on the network between sites.
     pub address: Ipv4Addr,
-    /// Its first process.
+    /// The PID of the container's init process.
     pub(crate) pid: u32,
 }
 
 impl Container {
-    /// A service's container, which runs.
+    /// Looks up a service's running container.
     pub fn of(project: &Project, service: &str) -> anyhow::Result<Self> {
         let network = project.scoped(NETWORK);
         let template = format!("{{{{(index .NetworkSettings.Networks {network:?}).IPAddress}}}} {{{{.State.Pid}}}}");
@@ -36,7 +36,7 @@ impl Container {
             .trim()
             .split_once(' ')
             .with_context(|| format!("{service}: {said}"))?;
-        let wrong = || format!("{service} does not run: docker says {:?}", said.trim());
+        let wrong = || format!("{service} is not running; Docker reports {:?}", said.trim());
         Ok(Self {
             service: service.to_owned(),
             address: address.parse().with_context(wrong)?,
@@ -44,7 +44,7 @@ impl Container {
         })
     }
 
-    /// Gives rules to the packet filter of its network.
+    /// Loads nftables rules into the container's network namespace.
     pub fn filter(&self, rules: &str) -> anyhow::Result<()> {
         let mut command = self.within_network("nft");
         command.args(["--file", "-"]).stdin(Stdio::piped());
@@ -57,7 +57,7 @@ impl Container {
         Ok(())
     }
 
-    /// The rules of its packet filter that begin with this name.
+    /// Lists the container's nftables tables whose names start with `prefix`.
     pub fn filters(&self, prefix: &str) -> anyhow::Result<Vec<String>> {
         let output = self
             .within_network("nft")
@@ -69,7 +69,7 @@ impl Container {
         Ok(names.map(str::to_owned).collect())
     }
 
-    /// A command that sees its network, and the machine's files.
+    /// Builds a command that runs in the container's network namespace with the host's file system.
     pub fn within_network(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--target={}", self.pid)).arg("--net").arg(program);
@@ -80,7 +80,7 @@ impl Container {
         command
     }
 
-    /// Does something in its network. Sockets that are made there stay there.
+    /// Runs `work` in the container's network namespace. Sockets created there stay in that namespace.
     pub fn enter<T: Send>(&self, work: impl FnOnce() -> std::io::Result<T> + Send) -> anyhow::Result<T> {
         let path = PathBuf::from(format!("/proc/{}/ns/net", self.pid));
         let enter = || -> anyhow::Result<T> {
@@ -88,7 +88,7 @@ impl Container {
             setns(namespace, CloneFlags::CLONE_NEWNET).context(NEEDS)?;
             Ok(work()?)
         };
-        // A thread of its own: it stays in that network until it ends.
+        // Use a dedicated thread, because it stays in the namespace until it exits.
         let done = std::thread::scope(|scope| scope.spawn(enter).join());
         let done = done.map_err(|_| anyhow!("a thread in the network of {} panicked", self.service))?;
         done.with_context(|| format!("in the network of {}", self.service))

@@ -1,4 +1,4 @@
-//! The group of a compose project as an administrator sees it: by the API server, kubectl and the servers' own clients.
+//! A Compose project's group, accessed as an administrator would: through the API server, kubectl and MySQL clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -12,9 +12,9 @@ use bloodraven_lab::{LocalServer, kubectl};
 use bloodraven_ledger::Report;
 use bloodraven_stack::{Asked, GroupObject};
 use bloodraven_types::annotation::{LAST_FAILOVER, PLANNED_FAILOVER, RECLONE_SITE};
+use bloodraven_types::enums::{ConvergenceState, Durability, EmergencyOutcome};
 use bloodraven_types::group::{READY_CONDITION, SiteStatus};
 use bloodraven_types::names::sidecar_certificate;
-use bloodraven_types::words::{ConvergenceState, Durability, EmergencyOutcome};
 use bloodraven_types::{Group, GroupKey, PlannedFailover, RunId, SiteState, Timestamp};
 use k8s_openapi::api::core::v1::Event;
 use kube::api::ListParams;
@@ -35,26 +35,26 @@ const NAMESPACE: &str = "default";
 pub const APPLICATION: &str = "app";
 /// Client port of the MySQL servers.
 const MYSQL_PORT: u16 = 3306;
-/// How long the group may take until it is as it is waited for.
+/// The timeout for the group to reach an expected state.
 pub(super) const BUDGET: Duration = Duration::from_secs(300);
-/// Writes after which a site counts as one that takes them.
+/// The number of writes after which a site counts as accepting writes.
 const WRITES: u64 = 20;
-/// Pause between two looks.
+/// The interval between polls.
 pub(super) const INTERVAL: Duration = Duration::from_millis(300);
-/// How long the write lease is not renewed when its holder has left it: several times the pause between two renewals.
-const LEFT: Duration = Duration::from_secs(8);
-/// How long NATS may take to choose a leader.
-const ELECTED: Duration = Duration::from_secs(20);
-/// How much of a set of transactions names it.
+/// The time without a renewal after which the write lease counts as abandoned: several renewal intervals.
+const LEASE_ABANDON_TIMEOUT: Duration = Duration::from_secs(8);
+/// The timeout for NATS to elect a leader.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
+/// The length of the GTID set prefix that identifies the set.
 const PREFIX: usize = 36;
 
-/// How many transactions a site had that no other site has, by its own report.
+/// The number of errant transactions that each site reports.
 pub type Parted = BTreeMap<String, u64>;
 
 /// Events by name, each with its latest change.
 pub type Events = BTreeSet<(String, String)>;
 
-/// Whether the primary's commits wait for other sites, or do not, as that asks for.
+/// Whether this durability mode is in effect on the primary.
 pub fn has_durability(group: &Group, durability: Durability) -> bool {
     let semi_sync = group.status.semi_sync.as_ref();
     let in_force = semi_sync.is_some_and(|semi_sync| semi_sync.in_force.is_some());
@@ -71,12 +71,12 @@ pub struct ComposeGroup<'a> {
     kubeconfig: PathBuf,
     /// The applications' password.
     password: SecretString,
-    /// How many transactions each site had alone when it was given a copy.
+    /// The number of errant transactions that each site had when it was recloned.
     parted: Mutex<Parted>,
 }
 
 impl<'a> ComposeGroup<'a> {
-    /// The group of a project that is up.
+    /// Opens the group of a running project.
     pub async fn open(project: &'a Project) -> anyhow::Result<Self> {
         let kubeconfig = project.folder().join("kubeconfig");
         // Docker chose the port after the file was written.
@@ -107,7 +107,9 @@ impl<'a> ComposeGroup<'a> {
         let leader = loop {
             match nats_leader(self.project) {
                 Some(leader) => break leader,
-                None if began.elapsed() > ELECTED => bail!("no NATS server leads the runs' messages after {ELECTED:?}"),
+                None if began.elapsed() > ELECTION_TIMEOUT => {
+                    bail!("the failover stream has no NATS leader after {ELECTION_TIMEOUT:?}")
+                }
                 None => tokio::time::sleep(INTERVAL).await,
             }
         };
@@ -119,7 +121,7 @@ impl<'a> ComposeGroup<'a> {
         self.password.clone()
     }
 
-    /// Where the machine finds a site's server, in the network that only the site's own clients use.
+    /// Returns the address of a site's server on the network that only the site's local clients use.
     pub fn own_address(&self, site: &str) -> anyhow::Result<SocketAddr> {
         let network = self.project.scoped(site);
         let template = format!("{{{{(index .NetworkSettings.Networks {network:?}).IPAddress}}}}");
@@ -133,7 +135,7 @@ impl<'a> ComposeGroup<'a> {
         Ok(SocketAddr::new(address, MYSQL_PORT))
     }
 
-    /// How the site's own clients reach its server.
+    /// Returns the connection options of a site's local clients.
     pub fn login(&self, site: &str) -> anyhow::Result<Opts> {
         let address = self.own_address(site)?;
         let options = OptsBuilder::default()
@@ -145,7 +147,7 @@ impl<'a> ComposeGroup<'a> {
         Ok(options.into())
     }
 
-    /// A session as an application has it.
+    /// Opens a session as the application user.
     pub async fn application(&self, site: &str) -> Result<Conn, mysql_async::Error> {
         let login = self.login(site);
         Conn::new(login.map_err(|error| mysql_async::Error::Other(error.into()))?).await
@@ -157,7 +159,7 @@ impl<'a> ComposeGroup<'a> {
         Ok(LocalServer { site, socket: &socket }.connect().await?)
     }
 
-    /// Where root finds a site's server.
+    /// Returns the path of the socket through which root connects to a site's server.
     pub fn socket(&self, site: &str) -> anyhow::Result<PathBuf> {
         Ok(self.project.volume(&format!("socket-{site}"))?.join("mysqld.sock"))
     }
@@ -173,20 +175,21 @@ impl<'a> ComposeGroup<'a> {
         self.kubectl(&["patch", "mysqlfailovergroup", GROUP, "--type=merge", "--patch", &patch])
     }
 
-    /// Does what the runbook says of a failover that a wrong clock has dated ahead: until then planned failovers are refused.
+    /// Applies the runbook's fix for a failover time that clock skew has put in the future. Planned failovers are
+    /// rejected until that time.
     pub(crate) async fn correct_failover_time(&self) -> anyhow::Result<()> {
         let last = self.object.read().await?.status.last_failover;
         let now = Timestamp::new(crate::observer::now()).whole_seconds();
         if last.is_none_or(|last| last.time <= now) {
             return Ok(());
         }
-        println!("the latest failover is dated ahead, and is corrected as the runbook says");
+        println!("the last failover time is in the future; correcting it as the runbook describes");
         self.kubectl(&["annotate", "mysqlfailovergroup", GROUP, &format!("{LAST_FAILOVER}-")])?;
         let patch = format!("--patch={}", json!({ "status": { "lastFailover": { "time": now } } }));
         self.kubectl(&["patch", "mfg", GROUP, "--subresource=status", "--type=merge", &patch])
     }
 
-    /// Makes the group promise this, and waits until it does.
+    /// Sets `spec.durability` and waits until it is in effect.
     pub async fn set_durability(&self, durability: Durability) -> anyhow::Result<()> {
         if self.object.read().await?.spec.durability != durability {
             self.patch(&json!({ "durability": durability }))?;
@@ -195,7 +198,7 @@ impl<'a> ComposeGroup<'a> {
         self.wait_until("the group's durability", is_in_force).await.map(drop)
     }
 
-    /// Watches until the group is so.
+    /// Watches the group until the condition holds.
     pub async fn wait_until(&self, what: &str, holds: impl FnMut(&Group) -> bool) -> anyhow::Result<Group> {
         Ok(self.object.wait_until(what, BUDGET, holds).await?)
     }
@@ -210,7 +213,7 @@ impl<'a> ComposeGroup<'a> {
         let lease = self.write_lease();
         let began = Instant::now();
         let mut seen = (None, Instant::now());
-        while seen.1.elapsed() < LEFT {
+        while seen.1.elapsed() < LEASE_ABANDON_TIMEOUT {
             let term = lease.read().await?;
             if term != seen.0 {
                 seen = (term, Instant::now());
@@ -223,14 +226,15 @@ impl<'a> ComposeGroup<'a> {
         Ok(())
     }
 
-    /// Waits until a site takes writes and all others follow it, and have what it has. One that holds what no other site has gets a copy.
+    /// Waits until one site accepts writes and all others replicate from it and have caught up. Reclones any site that
+    /// has errant transactions.
     pub async fn all_follow(&self, sites: &[&str]) -> anyhow::Result<()> {
         let began = Instant::now();
         loop {
             let Err(error) = self.follow_now(sites).await else {
                 return Ok(());
             };
-            // A server that is starting, or a role that moves meanwhile.
+            // Retry, because a server may be starting or the primary may have moved.
             if began.elapsed() > BUDGET {
                 return Err(error);
             }
@@ -244,7 +248,8 @@ impl<'a> ComposeGroup<'a> {
         let primary = group.status.active_site.context("no site is the primary")?;
         let primary = primary.as_str();
         let others: Vec<&str> = sites.iter().copied().filter(|site| *site != primary).collect();
-        // Right after a failover the status may still name the former primary, while the site that is waited for takes writes.
+        // Right after a failover, the status may still name the former primary while the awaited site already accepts
+        // writes.
         let has_moved = |group: &Group| {
             group
                 .status
@@ -252,7 +257,7 @@ impl<'a> ComposeGroup<'a> {
                 .as_ref()
                 .is_some_and(|now| now.as_str() != primary)
         };
-        // Sites that are never promoted come first: one that still replicates from another keeps that from being given a copy.
+        // Handle sites that are never promoted first: a site cannot be recloned while another still replicates from it.
         for site in others.iter().rev() {
             self.bring_back(site, has_moved).await?;
         }
@@ -260,12 +265,12 @@ impl<'a> ComposeGroup<'a> {
         let found = |group: &Group| is_ready(group) || has_moved(group) || has_parted(group);
         let group = self.object.wait_until("the group being ready", BUDGET, found).await?;
         if has_moved(&group) || has_parted(&group) {
-            bail!("the status was that of a moment before: {primary} had the role");
+            bail!("the status was stale: {primary} is no longer the primary");
         }
         self.followers_hold_all(primary, &others).await
     }
 
-    /// Waits until a site takes writes and every follower that a failover may need follows it.
+    /// Waits until one site accepts writes and every replica that a failover may need replicates from it.
     pub async fn ready(&self) -> anyhow::Result<()> {
         self.object
             .wait_until("the group being ready", BUDGET, is_ready)
@@ -273,32 +278,33 @@ impl<'a> ComposeGroup<'a> {
         Ok(())
     }
 
-    /// Moves the role by an annotation, and gives the run as it ended.
+    /// Requests a planned failover by annotation, and returns the completed run.
     pub async fn planned_failover(&self, to: &str) -> anyhow::Result<PlannedFailover> {
         let asked = self.ask(to).await?;
         self.end_of(&asked).await
     }
 
-    /// Asks for the role to be moved, and waits for nothing.
+    /// Requests a planned failover without waiting for it.
     pub async fn ask(&self, to: &str) -> anyhow::Result<Asked> {
         let before = self.object.read().await?.run().map(|run| run.run_id);
         self.annotate(&format!("{PLANNED_FAILOVER}={to}"))?;
         Ok(Asked { before })
     }
 
-    /// The run that was asked for, as it ended.
+    /// Waits for a requested run to complete, and returns it.
     pub async fn end_of(&self, asked: &Asked) -> anyhow::Result<PlannedFailover> {
         let has_ended = |group: &Group| asked.has_ended(group);
         let group = self.object.wait_until("the end of the run", BUDGET, has_ended).await?;
         asked.run(&group).cloned().context("the group shows no run")
     }
 
-    /// The latest emergency.
+    /// Returns the ID of the latest emergency failover.
     pub async fn emergency(&self) -> anyhow::Result<Option<RunId>> {
         Ok(self.object.read().await?.status.emergency.map(|run| run.run_id))
     }
 
-    /// Waits until an emergency after that one has promoted a site, and the site takes the client's writes.
+    /// Waits until an emergency failover later than `before` has promoted `site`, and the site accepts the client's
+    /// writes.
     pub async fn promoted(&self, before: Option<RunId>, site: &str) -> anyhow::Result<()> {
         let has_promoted = |group: &Group| {
             let run = group
@@ -317,14 +323,14 @@ impl<'a> ComposeGroup<'a> {
         self.await_writes(site).await
     }
 
-    /// Waits until a lost site follows the primary again. One that has transactions which no other site has gets a copy, as it is asked for
-    /// by hand.
+    /// Waits until a lost site replicates from the primary again. Requests a reclone if the site has errant
+    /// transactions.
     pub async fn brought_back(&self, site: &str) -> anyhow::Result<()> {
         self.bring_back(site, |_| false).await?;
         self.ready().await
     }
 
-    /// The same, until there is no use in waiting any more.
+    /// Like `brought_back`, but gives up once `in_vain` holds.
     async fn bring_back(&self, site: &str, in_vain: impl Fn(&Group) -> bool) -> anyhow::Result<()> {
         let found = |group: &Group| follows(group, site) || divergent(group, site).is_some() || in_vain(group);
         let group = self.wait_until(&format!("{site} being back"), found).await?;
@@ -332,7 +338,7 @@ impl<'a> ComposeGroup<'a> {
             self.annotate(&request)?;
             self.note_parted(site, parted(&group).remove(site).unwrap_or_default());
             let found = |group: &Group| follows(group, site) || in_vain(group);
-            self.wait_until(&format!("{site} following after its copy"), found)
+            self.wait_until(&format!("{site} replicating after its reclone"), found)
                 .await?;
         }
         Ok(())
@@ -341,11 +347,11 @@ impl<'a> ComposeGroup<'a> {
     fn note_parted(&self, site: &str, alone: u64) {
         let mut parted = self.parted.lock().unwrap_or_else(PoisonError::into_inner);
         let known = parted.entry(site.to_owned()).or_default();
-        // The same ones are told until the copy has begun.
+        // The same errant transactions are reported repeatedly until the clone starts.
         *known = alone.max(*known);
     }
 
-    /// What sites had alone that were given a copy since this was asked last.
+    /// Returns and resets the errant transaction counts of the sites that were recloned.
     pub fn take_parted(&self) -> Parted {
         std::mem::take(&mut *self.parted.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -362,25 +368,25 @@ impl<'a> ComposeGroup<'a> {
         Ok(named.collect())
     }
 
-    /// Waits until the site's server has taken some more writes.
+    /// Waits until the site's server has accepted more writes.
     pub async fn await_writes(&self, site: &str) -> anyhow::Result<()> {
         let started = Instant::now();
         let mut first = None;
         loop {
-            // The client makes its table when it begins.
+            // The client creates its table at startup.
             if let Ok(count) = self.rows(site).await
                 && count >= *first.get_or_insert(count) + WRITES
             {
                 return Ok(());
             }
             if started.elapsed() > BUDGET {
-                bail!("{site} has not taken {WRITES} writes within {BUDGET:?}");
+                bail!("{site} did not accept {WRITES} writes within {BUDGET:?}");
             }
             tokio::time::sleep(INTERVAL).await;
         }
     }
 
-    /// Waits until the followers have applied all that the primary has.
+    /// Waits until the replicas have applied all of the primary's transactions.
     pub async fn followers_hold_all(&self, primary: &str, followers: &[&str]) -> anyhow::Result<()> {
         let set = self
             .query(primary, "SELECT REPLACE(@@GLOBAL.gtid_executed, '\\n', '')")
@@ -390,17 +396,17 @@ impl<'a> ComposeGroup<'a> {
         for site in followers {
             while self.query(site, &wait).await? != "0" {
                 if began.elapsed() > BUDGET {
-                    bail!("{site} does not hold all that {primary} holds after {BUDGET:?}");
+                    bail!("{site} has not caught up with {primary} after {BUDGET:?}");
                 }
             }
         }
         Ok(())
     }
 
-    /// Compares what the clients were told with what the servers hold. They must have stopped.
+    /// Compares the acknowledged writes with the servers' data. The clients must have stopped.
     pub fn judge(&self) -> anyhow::Result<Report> {
         let name = self.project.scoped("judge");
-        // An exit status of 1 says that the ledger is not clean, which its report says too.
+        // Exit status 1 means that the ledger is not clean, which the report also states.
         let judged = self
             .project
             .compose(["run", "-T", "--no-deps", "--name", &name, "judge"]);
@@ -418,18 +424,19 @@ impl<'a> ComposeGroup<'a> {
 
     async fn rows(&self, site: &str) -> anyhow::Result<u64> {
         let said = self.query(site, "SELECT COUNT(*) FROM app.ledger").await?;
-        said.parse().with_context(|| format!("{site} answers {said}"))
+        said.parse()
+            .with_context(|| format!("unexpected response from {site}: {said}"))
     }
 
-    /// Asks a site's server as root for one value.
+    /// Queries a site's server as root for a single value.
     async fn query(&self, site: &str, query: &str) -> anyhow::Result<String> {
         let mut session = self.root(site).await?;
         let value = session.query_first(query).await?;
         session.disconnect().await?;
-        value.with_context(|| format!("{site} has no answer to {query}"))
+        value.with_context(|| format!("{site} returned no row for {query}"))
     }
 
-    /// Annotates the group, and shows how.
+    /// Annotates the group and prints the equivalent kubectl command.
     pub fn annotate(&self, annotation: &str) -> anyhow::Result<()> {
         println!("$ kubectl annotate mysqlfailovergroup {GROUP} {annotation}");
         self.kubectl(&["annotate", "--overwrite", "mysqlfailovergroup", GROUP, annotation])
@@ -442,7 +449,7 @@ impl<'a> ComposeGroup<'a> {
     }
 }
 
-/// As the group says itself. The first release said nothing of it.
+/// Whether the group reports that it is ready. The first release did not report readiness.
 pub fn is_ready(group: &Group) -> bool {
     let mut conditions = group.status.conditions.iter();
     match conditions.find(|condition| condition.kind == READY_CONDITION) {
@@ -466,15 +473,15 @@ fn follows(group: &Group, name: &str) -> bool {
     })
 }
 
-/// The annotation that gives a site a copy, where it holds what the primary does not.
+/// Returns the annotation that requests a reclone of a site, if the site has errant transactions.
 pub fn copy_request(group: &Group, site: &str) -> Option<String> {
     let set = divergent(group, site)?;
-    println!("{site} holds {set}, which the primary has not: it gets a copy");
+    println!("{site} has errant transactions {set}; requesting a reclone");
     let prefix = set.get(..PREFIX).unwrap_or(&set);
     Some(format!("{RECLONE_SITE}={site}:gtidPrefix={prefix}"))
 }
 
-/// How many transactions each site says it has alone.
+/// Returns the number of errant transactions that each site reports.
 pub fn parted(group: &Group) -> Parted {
     let counted = |site: &SiteStatus| {
         let count = site.divergent_transaction_count.filter(|count| *count > 0)?;
@@ -483,7 +490,7 @@ pub fn parted(group: &Group) -> Parted {
     group.status.sites.iter().filter_map(counted).collect()
 }
 
-/// What a site holds that the primary does not.
+/// Returns a site's errant GTID set.
 fn divergent(group: &Group, name: &str) -> Option<String> {
     let site = status(group, name)?;
     site.divergent_gtid.clone().filter(|set| !set.is_empty())

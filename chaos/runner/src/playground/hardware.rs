@@ -1,5 +1,5 @@
-//! What containers of one machine share and machines do not: a disk for the first site's data, and wall clocks for that site's programs and
-//! the controllers.
+//! Resources that containers normally share but machines do not: a dedicated disk for the first site's data, and
+//! separate wall clocks for that site's processes and the controllers.
 //!
 //! ```text
 //! a file ─► ext4 ─► loop device ─► volume mysql-iad
@@ -18,15 +18,15 @@ use serde_json::{Map, Value, json};
 use super::pods::SITES;
 use super::project::checked;
 
-/// The site that has them. The others do without: a server with a clock of its own takes three times the processor time.
+/// The only site with its own disk and clocks. A server with its own clock uses three times the CPU.
 pub const OWN_SITE: &str = SITES[0];
 /// Where the data is in the MySQL image.
 pub const DATA: &str = "/var/lib/mysql";
-/// Holds the data several times over; the file takes only what is written.
+/// Several times the size of the data. The file is sparse.
 const DISK_SIZE: u64 = 4 << 30;
-/// What making the disk takes.
+/// The prerequisites for creating the disk.
 const NEEDS: &str = "this needs root, losetup and mkfs.ext4 (Debian: mount, e2fsprogs)";
-/// Where a container finds the library and the clocks.
+/// The paths of the library and the clock files inside a container.
 const LIBRARY: &str = "/clock/libfaketime.so";
 const CLOCKS: &str = "/clock/now";
 
@@ -41,20 +41,21 @@ pub struct Hardware {
 }
 
 impl Hardware {
-    /// Makes them, with their files in this folder.
+    /// Creates the disk and the clocks, with their files in `folder`.
     pub fn make(folder: &Path) -> anyhow::Result<Self> {
         let library = bloodraven_lab::faketime_library().context("wall clocks: cargo xtask lab install faketime")?;
         let clocks = folder.join("clocks");
         fs::create_dir(&clocks).with_context(|| format!("making {}", clocks.display()))?;
         let image = folder.join("disk.img");
         let file = fs::File::create(&image).with_context(|| format!("making {}", image.display()))?;
-        file.set_len(DISK_SIZE).context("making a disk")?;
-        // Root has no share of its own: a full disk is full for every program.
+        file.set_len(DISK_SIZE).context("creating a disk")?;
+        // Reserve no blocks for root, so that a full disk is full for every process.
         command("mkfs.ext4", &["-q", "-F", "-m", "0"], &image)?;
-        // MySQL makes its data in an empty folder only.
+        // MySQL initializes only an empty data directory.
         command("debugfs", &["-w", "-R", "rmdir lost+found"], &image)?;
         let device = command("losetup", &["--find", "--show"], &image)?.trim().to_owned();
-        // Docker unmounts a volume with its last container, and leaves a folder of the machine's own disk: faults go by this one.
+        // Docker unmounts a volume when its last container stops, leaving a directory on the host's disk. Faults use
+        // this separate mount instead.
         let disk = folder.join("disk");
         fs::create_dir(&disk).with_context(|| format!("making {}", disk.display()))?;
         command("mount", &[&device], &disk)?;
@@ -67,7 +68,7 @@ impl Hardware {
         })
     }
 
-    /// What is said beside the compose file, so that the containers have them.
+    /// Returns the Compose override that gives the containers the disk and the clocks.
     pub fn compose_file(&self) -> Value {
         let services: Map<String, Value> = services_with_clock()
             .map(|service| {
@@ -75,7 +76,8 @@ impl Hardware {
                     "environment": {
                         "LD_PRELOAD": LIBRARY,
                         "FAKETIME_TIMESTAMP_FILE": format!("{CLOCKS}/{service}"),
-                        // It is read once a second: every look at the file would cost more than the look at the clock.
+                        // Read the clock file once a second. Reading it on every call would cost more than reading the
+                        // clock.
                         "FAKETIME_CACHE_DURATION": "1",
                         "FAKETIME_DONT_FAKE_MONOTONIC": "1",
                         "DONT_FAKE_MONOTONIC": "1",
@@ -92,25 +94,25 @@ impl Hardware {
         json!({ "services": services, "volumes": { format!("mysql-{OWN_SITE}"): data } })
     }
 
-    /// Sets the wall clock of a service this many seconds ahead of the machine's, or behind it.
+    /// Offsets a service's wall clock from the machine's by `ahead` seconds, which may be negative.
     pub fn set_clock(&self, service: &str, ahead: i64) -> anyhow::Result<()> {
         if !services_with_clock().any(|own| own == service) {
-            bail!("{service} has no wall clock of its own; those of {OWN_SITE} and the controllers have");
+            bail!("{service} has no separate wall clock; only the services of {OWN_SITE} and the controllers do");
         }
         let (file, draft) = (self.clocks.join(service), self.clocks.join(format!(".{service}")));
         let written = fs::write(&draft, format!("{ahead:+}\n"))
             .and_then(|()| fs::set_permissions(&draft, fs::Permissions::from_mode(0o644)))
-            // At once: a program may be reading it.
+            // Replace the file atomically, because a process may be reading it.
             .and_then(|()| fs::rename(&draft, &file));
         written.with_context(|| format!("writing {}", file.display()))
     }
 
-    /// The disk, also while no container uses it.
+    /// Returns the disk's mount point, which is valid even while no container uses it.
     pub fn disk(&self) -> &Path {
         &self.disk
     }
 
-    /// Empties the disk: a volume that is removed leaves what is on its device.
+    /// Empties the disk. Removing a volume does not erase its device.
     pub fn empty(&self) -> anyhow::Result<()> {
         let emptying = || format!("emptying {}", self.disk.display());
         for entry in fs::read_dir(&self.disk).with_context(emptying)? {
@@ -125,7 +127,7 @@ impl Hardware {
         Ok(())
     }
 
-    /// Gives the disk back. Nothing may use it any more.
+    /// Releases the disk, which must no longer be in use.
     pub fn remove(&self) -> anyhow::Result<()> {
         command("umount", &[], &self.disk)?;
         command("losetup", &["--detach"], Path::new(&self.device)).map(drop)?;

@@ -1,4 +1,4 @@
-//! The write lease as the API server has it: which site may write, and until when.
+//! The write lease as stored in the API server: which site may write, and until when.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use kube::{Api, Client};
 pub struct LeaseTerm {
     /// The site.
     pub site: String,
-    /// When it ends, unless it is renewed.
+    /// When the lease expires unless it is renewed.
     pub until: Timestamp,
 }
 
@@ -24,7 +24,7 @@ pub struct WriteLease {
 }
 
 impl WriteLease {
-    /// That of a group.
+    /// Returns a reader for a group's write lease.
     pub fn of(client: Client, namespace: &str, group: &str) -> Self {
         Self {
             api: Api::namespaced(client, namespace),
@@ -32,7 +32,7 @@ impl WriteLease {
         }
     }
 
-    /// Who holds it; none when it was given back, or was never held.
+    /// Returns the current term, or `None` if the lease was released or never held.
     pub async fn read(&self) -> anyhow::Result<Option<LeaseTerm>> {
         let lease = self.api.get(&self.name).await;
         let lease = lease.with_context(|| format!("reading the lease {}", self.name))?;
@@ -40,7 +40,7 @@ impl WriteLease {
     }
 }
 
-/// The holder is a site, and after a slash what of it holds the lease.
+/// The holder identity is the site name, followed by a slash and the holder within that site.
 fn term(spec: &LeaseSpec) -> Option<LeaseTerm> {
     let holder = spec.holder_identity.as_deref()?;
     let site = holder.split('/').next().filter(|site| !site.is_empty())?;

@@ -1,4 +1,4 @@
-//! The group that is broken: the compose file's, in a project of its own.
+//! The group under test: the Compose file's group, in a separate Compose project.
 
 mod caches;
 mod container;

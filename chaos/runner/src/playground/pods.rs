@@ -1,6 +1,7 @@
-//! The pods that selectors of Chaos Mesh match, and the containers that stand for them.
+//! The pods that Chaos Mesh selectors match, and the containers that represent them.
 //!
-//! Those of the group are objects of the API server, whose labels Bloodraven keeps. The others have the labels that the charts give them.
+//! The group's pods are API server objects whose labels Bloodraven maintains. The other pods get the labels that the
+//! charts would give them.
 
 use std::collections::BTreeMap;
 
@@ -21,13 +22,13 @@ pub const SITES: [&str; 3] = ["iad", "pdx", "ord"];
 /// The control plane's pods: label and service.
 const CONTROL_PLANE_PODS: [&str; 2] = ["kube-apiserver", "etcd"];
 
-/// Where a NATS server tells of its streams, in its own network.
+/// A NATS server's stream monitoring endpoint, inside its own network namespace.
 const STREAMS: &str = "http://127.0.0.1:8222/jsz?accounts=true&streams=true";
 
 /// A pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pod {
-    /// The service whose network is the pod's.
+    /// The service that owns the pod's network namespace.
     pub network: String,
     /// The pod's containers, and the service of each.
     pub containers: BTreeMap<String, String>,
@@ -40,7 +41,7 @@ pub struct Pod {
 pub struct Pods(Vec<Pod>);
 
 impl Pods {
-    /// All pods, with the labels that they have now. `leader` is the NATS server that leads the runs' messages.
+    /// Lists all pods with their current labels. `leader` is the NATS server that leads the failover stream.
     pub async fn list(client: &Client, namespace: &str, leader: &str) -> anyhow::Result<Self> {
         let api: Api<v1::Pod> = Api::namespaced(client.clone(), namespace);
         let of_group = api
@@ -61,7 +62,7 @@ impl Pods {
         Ok(Self(pods))
     }
 
-    /// Those that a selector matches; at least one.
+    /// Returns the pods that match a selector. Fails if there are none.
     pub fn select(&self, selector: &Selector, mode: Mode) -> anyhow::Result<Vec<Pod>> {
         let matched = self.0.iter().filter(|pod| pod.matches(selector)).cloned();
         let count = match mode {
@@ -92,7 +93,7 @@ impl Pod {
         let namespaces = &selector.namespaces;
         let is_there = match self.namespace {
             Some(own) => namespaces.iter().any(|namespace| namespace == own),
-            // Where the release is, is the user's affair.
+            // The user chooses the release's namespace, so accept any but the control plane's.
             None => !namespaces.iter().any(|namespace| namespace == CONTROL_PLANE),
         };
         let mut wanted = selector.label_selectors.iter();
@@ -100,8 +101,8 @@ impl Pod {
     }
 }
 
-/// The NATS servers, numbered as Kubernetes numbers the pods of a StatefulSet. The leader comes first: who breaks any one of them breaks the one
-/// that matters most.
+/// Returns the NATS servers, numbered like the pods of a StatefulSet. The leader comes first, so that a fault on one
+/// server hits the one that matters most.
 fn nats(leader: &str) -> [Pod; 3] {
     let mut servers = [("nats-1", "0"), ("nats-2", "1"), ("nats-3", "2")];
     servers.sort_by_key(|(name, _)| *name != leader);
@@ -114,7 +115,7 @@ fn nats(leader: &str) -> [Pod; 3] {
     })
 }
 
-/// The NATS server that leads the stream of the runs' messages, if one says so.
+/// Returns the NATS server that leads the failover stream, if any server reports one.
 pub(super) fn nats_leader(project: &Project) -> Option<String> {
     let mut command = Container::of(project, "nats-1").ok()?.within_network("curl");
     let said = command.args(["--silent", "--max-time", "2", STREAMS]).output().ok()?;
@@ -162,7 +163,8 @@ mod tests {
         }
     }
 
-    /// Labels choose pods as in a cluster, the control plane's only in its own namespace, and a selector that matches none is an error.
+    /// Labels select pods as in a cluster, control plane pods match only in their own namespace, and an empty match is
+    /// an error.
     #[test]
     fn labels_choose_pods() {
         let site = |name: &str, role: &str| {
@@ -194,7 +196,7 @@ mod tests {
         assert!(pods.select(&selector(None, &server), Mode::All).is_err());
     }
 
-    /// The leader is that of the runs' stream, in whichever account it is.
+    /// The leader of the failover stream is found in any account.
     #[test]
     fn the_leader_is_found() {
         let stream =

@@ -1,4 +1,4 @@
-//! One compose project: docker compose as it is installed here, with the settings of this project.
+//! A Compose project: the installed Docker Compose, with this project's settings.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, bail};
-use bloodraven_xtask::Workspace;
+use bloodraven_tasks::Workspace;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -17,48 +17,49 @@ use super::hardware::Hardware;
 
 /// The compose file.
 const FILE: &str = "compose/compose.yaml";
-/// The compose file's variable for the image of Bloodraven's programs.
+/// The Compose file's variable for the Bloodraven image.
 const IMAGE_VARIABLE: &str = "BLOODRAVEN_IMAGE";
 /// The profiles of the compose file.
 const PROFILES: [&str; 5] = ["valkey", "dragonfly", "observability", "one-site", "judge"];
-/// Label of everything that a project makes.
+/// The label on every resource that a project creates.
 const PROJECT_LABEL: &str = "com.docker.compose.project";
-/// How many projects this process has made.
+/// The number of projects that this process has created.
 static MADE: AtomicUsize = AtomicUsize::new(0);
 /// Lines of each service's log that a failure shows.
 const LOG_LINES: &str = "5";
 
-/// What a project has that the compose file alone does not give.
+/// Options that extend the Compose file.
 #[derive(Clone, Debug, Default)]
 pub struct Extras {
-    /// The image of Bloodraven's programs, where it is not the compose file's.
+    /// Overrides the Compose file's Bloodraven image.
     pub image: Option<String>,
-    /// The image that a program of Bloodraven comes back with when its pod is killed, as in an upgrade.
+    /// The image with which a Bloodraven component restarts after its pod is killed, as in an upgrade.
     pub next_image: Option<String>,
-    /// Whether a disk and wall clocks can be broken.
+    /// Whether disk and clock faults can be injected.
     pub hardware: bool,
-    /// Whether docker runs no health checks. Nothing acts on them, and they take a tenth of what a group needs.
+    /// Whether to disable Docker health checks. Nothing acts on them, and they account for a tenth of a group's load.
     pub without_health_checks: bool,
 }
 
 /// A project.
 #[derive(Debug)]
 pub struct Project {
-    /// `docker compose`, or `docker-compose` where that is all there is.
+    /// `docker compose`, or `docker-compose` if only that is installed.
     tool: &'static [&'static str],
     file: PathBuf,
-    /// Its name; none for the one that the user starts by hand, whose name is in the compose folder.
+    /// The project name. `None` for the project that the user starts manually, which is named in the compose directory.
     name: Option<String>,
     /// Variables of the compose file.
     settings: Vec<(&'static str, String)>,
-    /// Where it leaves the way in.
+    /// The directory to which the project writes its access files.
     folder: PathBuf,
     next_image: Option<String>,
-    /// What can be broken of its containers alone.
+    /// The project's dedicated disk and clocks.
     hardware: Option<Hardware>,
-    /// Files that change the compose file, in its folder.
+    /// Compose override files in the project's directory.
     overrides: Vec<PathBuf>,
-    /// Answers of docker that hold until containers are made anew. Asking for them each time took more than the group's own work.
+    /// Cached Docker responses, valid until containers are recreated. Querying every time costs more than running the
+    /// group.
     known: Mutex<BTreeMap<String, String>>,
 }
 
@@ -78,7 +79,7 @@ impl Project {
         })
     }
 
-    /// A project beside that one: another name, other ports, another folder.
+    /// Creates a separate project with its own name, ports and directory.
     pub fn for_test(workspace: &Workspace, extras: &Extras) -> anyhow::Result<Self> {
         let tool = tool()?;
         let number = MADE.fetch_add(1, Ordering::Relaxed);
@@ -114,7 +115,7 @@ impl Project {
         })
     }
 
-    /// What can be broken of its containers alone.
+    /// Returns the project's dedicated disk and clocks.
     pub fn hardware(&self) -> anyhow::Result<&Hardware> {
         self.hardware
             .as_ref()
@@ -126,12 +127,12 @@ impl Project {
         format!("{}_{name}", self.name.as_deref().unwrap_or("bloodraven"))
     }
 
-    /// Where it leaves the way in.
+    /// Returns the directory to which the project writes its access files.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// Starts everything but these services, and returns when all that others wait for is ready.
+    /// Starts all services except `without`, and returns when all dependencies are ready.
     pub fn up(&self, without: &[&str]) -> anyhow::Result<()> {
         let none = without.iter().map(|service| format!("--scale={service}=0"));
         let arguments = ["up", "--detach"].map(str::to_owned).into_iter().chain(none);
@@ -145,12 +146,12 @@ impl Project {
         Ok(())
     }
 
-    /// Whether its programs come back with another image.
+    /// Whether components restart with another image.
     pub const fn is_upgraded(&self) -> bool {
         self.next_image.is_some()
     }
 
-    /// Starts a service's container anew with the next image, when there is one and the service has Bloodraven's image.
+    /// Recreates a service's container with the next image, if one is set and the service runs the Bloodraven image.
     pub fn upgrade(&self, service: &str) -> anyhow::Result<bool> {
         let Some(image) = &self.next_image else {
             return Ok(false);
@@ -166,9 +167,9 @@ impl Project {
         Ok(true)
     }
 
-    /// Ends everything and removes its volumes.
+    /// Stops all services and removes their volumes.
     pub fn down(&self) -> anyhow::Result<()> {
-        // Services of profiles that are not asked for would stay.
+        // Services of profiles that are not listed would keep running.
         let profiles = PROFILES.into_iter().flat_map(|profile| ["--profile", profile]);
         let arguments = ["down", "--volumes", "--remove-orphans", "--timeout", "20"];
         let output = self
@@ -179,7 +180,7 @@ impl Project {
         self.hardware.as_ref().map_or(Ok(()), Hardware::empty)
     }
 
-    /// Ends everything for good.
+    /// Removes the project permanently.
     pub fn remove(&self) -> anyhow::Result<()> {
         let down = self.down();
         let given_back = self.hardware.as_ref().map_or(Ok(()), Hardware::remove);
@@ -190,7 +191,7 @@ impl Project {
         Ok(())
     }
 
-    /// An error when docker still has something of this project.
+    /// Fails if any Docker resource of this project remains.
     pub fn check_gone(&self) -> anyhow::Result<()> {
         let Some(name) = &self.name else { return Ok(()) };
         let filter = format!("label={PROJECT_LABEL}={name}");
@@ -207,14 +208,14 @@ impl Project {
         Ok(())
     }
 
-    /// Runs a verb of docker compose and gives what it prints.
+    /// Runs a Docker Compose command and returns its output.
     pub fn compose<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> anyhow::Result<String> {
         let mut command = self.command(arguments);
         let shown = format!("{command:?}");
         checked(&shown, command.output().context("running docker compose")?)
     }
 
-    /// The id of a service's container, whether it runs or not.
+    /// Returns the ID of a service's container, running or not.
     pub fn container(&self, service: &str) -> anyhow::Result<String> {
         let name = self.name.as_deref().unwrap_or("bloodraven");
         let project = format!("label={PROJECT_LABEL}={name}");
@@ -236,19 +237,19 @@ impl Project {
         Ok(id.to_owned())
     }
 
-    /// Where the host finds the files of a volume. Only root may look there.
+    /// Returns a volume's path on the host, which only root can read.
     pub fn volume(&self, name: &str) -> anyhow::Result<PathBuf> {
         let said = self.ask_once(&["volume", "inspect", "--format", "{{.Mountpoint}}", &self.scoped(name)])?;
         Ok(PathBuf::from(said.trim()))
     }
 
-    /// Where the host finds a port of a service.
+    /// Returns the host address of a service's published port.
     pub fn published(&self, service: &str, port: &str) -> anyhow::Result<String> {
         let said = self.ask_once(&["port", &self.container(service)?, port])?;
         Ok(said.trim().to_owned())
     }
 
-    /// Asks docker for what stays the same as long as the containers do.
+    /// Runs a Docker query and caches the result for the lifetime of the containers.
     pub(super) fn ask_once(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let question = arguments.join(" ");
         if let Some(answer) = self.known().get(&question) {
@@ -263,14 +264,14 @@ impl Project {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Prints how the containers are, and the end of what those said that are not well.
+    /// Prints the containers' states, and the last log lines of the unhealthy ones.
     pub fn tell_logs(&self) {
         let _ = self.command(["ps", "--all"]).status();
         let _ = self.command(["logs", "--tail", LOG_LINES, "--no-color"]).status();
     }
 
     fn command<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> Command {
-        // Any verb of docker compose may make containers anew.
+        // Any Docker Compose command may recreate containers.
         self.known().clear();
         let mut words = self.tool.iter();
         let mut command = Command::new(words.next().copied().unwrap_or("docker"));
@@ -287,7 +288,7 @@ impl Project {
     }
 }
 
-/// What switches off the health check of every service of a compose file.
+/// Builds an override that disables the health check of every service in a Compose file.
 fn without_health_checks(file: &Path) -> anyhow::Result<Value> {
     let reading = || format!("reading {}", file.display());
     let content: Value =
@@ -299,17 +300,17 @@ fn without_health_checks(file: &Path) -> anyhow::Result<Value> {
     let checked = all
         .iter()
         .filter(|(_, service)| service.pointer("/healthcheck/test").is_some());
-    // docker-compose 1.29 refuses to disable a check that has other settings, so the first one never comes.
+    // docker-compose 1.29 refuses to disable a check that has other settings, so postpone the first check indefinitely.
     let services: Value = checked
         .map(|(name, _)| (name, json!({ "healthcheck": { "interval": "240h" } })))
         .collect();
     Ok(json!({ "services": services }))
 }
 
-/// Gives each variable a free port. Docker would take another one whenever the container is started again.
+/// Assigns a free port to each variable. Docker would choose a new port at every container restart.
 fn free_ports(variables: &[&'static str]) -> anyhow::Result<Vec<(&'static str, String)>> {
     let listen = |_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-    // All of them are held until each variable has one.
+    // Keep all listeners open until each variable has a port.
     let held: Result<Vec<_>, _> = variables.iter().map(listen).collect();
     let held = held.context("looking for a free port")?;
     let ports = variables.iter().zip(&held).map(|(name, listener)| {
@@ -319,7 +320,7 @@ fn free_ports(variables: &[&'static str]) -> anyhow::Result<Vec<(&'static str, S
     ports.collect()
 }
 
-/// Works with a project of its own, and ends it however that went: neither Ctrl-C nor a plain kill leaves anything.
+/// Runs `work` in a new project and removes the project afterwards, even on Ctrl-C or SIGTERM.
 pub fn with_project<T>(
     workspace: &Workspace,
     extras: &Extras,
@@ -345,7 +346,7 @@ pub fn with_project<T>(
     Ok(done)
 }
 
-/// Runs docker and gives what it prints.
+/// Runs Docker and returns its output.
 pub fn docker<A: AsRef<OsStr>>(arguments: impl IntoIterator<Item = A>) -> anyhow::Result<String> {
     let mut command = Command::new("docker");
     command.args(arguments);
@@ -353,16 +354,16 @@ pub fn docker<A: AsRef<OsStr>>(arguments: impl IntoIterator<Item = A>) -> anyhow
     checked(&shown, command.output().context("running docker")?)
 }
 
-/// What a command printed, or an error with its last words.
+/// Returns a command's standard output, or an error with its error output.
 pub fn checked(command: &str, output: Output) -> anyhow::Result<String> {
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let said = String::from_utf8_lossy(&output.stderr);
-    bail!("{command} ended with {}: {}", output.status, said.trim())
+    bail!("{command} exited with {}: {}", output.status, said.trim())
 }
 
-/// Which docker compose there is.
+/// Detects the installed Docker Compose command.
 fn tool() -> anyhow::Result<&'static [&'static str]> {
     let answers = |words: &[&str]| {
         let mut words = words.iter();
@@ -371,11 +372,11 @@ fn tool() -> anyhow::Result<&'static [&'static str]> {
         output.is_ok_and(|output| output.status.success())
     };
     if !answers(&["docker", "version"]) {
-        bail!("docker is not installed or does not answer: see `docker version`");
+        bail!("Docker is not installed or not responding; check `docker version`");
     }
     let tools: [&'static [&'static str]; 2] = [&["docker", "compose"], &["docker-compose"]];
     let found = tools
         .into_iter()
         .find(|tool| answers(&[*tool, &["version"][..]].concat()));
-    found.context("docker has no compose: install its plugin (https://docs.docker.com/compose/install)")
+    found.context("Docker Compose is not installed; install the plugin (https://docs.docker.com/compose/install)")
 }

@@ -1,4 +1,4 @@
-//! The report of all scenarios: for people, for programs, and for systems that run tests.
+//! The suite's report as HTML, JSON and `JUnit` XML.
 
 mod junit;
 mod page;
@@ -12,12 +12,13 @@ use serde_json::json;
 
 use crate::outcome::Outcome;
 
-/// The report for people.
+/// The file name of the HTML report.
 const PAGE: &str = "index.html";
 
-/// Writes `report.json`, `junit.xml` and `index.html` into a folder, and says where the last one is. `took` is the time of all of it.
+/// Writes `report.json`, `junit.xml` and `index.html` to a directory, and returns the path of `index.html`. `took` is
+/// the duration of the whole suite.
 pub(crate) fn write(folder: &Path, outcomes: &[Outcome], took: Duration) -> anyhow::Result<PathBuf> {
-    std::fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
+    std::fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
     let json = json!({ "took_s": took.as_secs_f64(), "scenarios": outcomes });
     let json = serde_json::to_string_pretty(&json).context("writing the report")?;
     let files = [
@@ -34,7 +35,7 @@ pub(crate) fn write(folder: &Path, outcomes: &[Outcome], took: Duration) -> anyh
         .with_context(|| format!("finding {}", page.display()))
 }
 
-/// Text as XML and HTML hold it.
+/// Escapes text for XML and HTML.
 fn escaped(text: &str) -> String {
     text.chars()
         .map(|sign| match sign {
@@ -42,7 +43,7 @@ fn escaped(text: &str) -> String {
             '<' => "&lt;".to_owned(),
             '>' => "&gt;".to_owned(),
             '"' => "&quot;".to_owned(),
-            // Neither format has other control characters.
+            // Neither format allows other control characters.
             sign if sign.is_control() && !"\n\t".contains(sign) => " ".to_owned(),
             sign => sign.to_string(),
         })

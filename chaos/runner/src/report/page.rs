@@ -1,4 +1,4 @@
-//! The report as one page without anything from outside: a table of all scenarios, then a picture of each, the failed ones first.
+//! The report as a self-contained HTML page: a table of all scenarios, then a chart for each, failures first.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -18,15 +18,15 @@ pub(super) fn write(outcomes: &[Outcome], took: Duration) -> String {
     let articles: String = sorted.iter().map(|outcome| article(outcome)).collect();
     format!(
         "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\n\
-         <title>Bloodraven: chaos</title>\n<style>\n{}</style>\n<h1>What clients were told while things broke</h1>\n{}\n\
+         <title>Bloodraven: chaos</title>\n<style>\n{}</style>\n<h1>Chaos test results</h1>\n{}\n\
          <div class=\"table\"><table><tr><th>scenario<th>result<th class=\"number\">took<th class=\"number\">two writers<th class=\"number\">gone<th class=\"number\">stolen\
-         <th class=\"number\">outage p50<th class=\"number\">p99<th class=\"number\">whole again</tr>\n{rows}</table></div>\n{articles}</html>\n",
+         <th class=\"number\">outage p50<th class=\"number\">p99<th class=\"number\">recovery</tr>\n{rows}</table></div>\n{articles}</html>\n",
         include_str!("page.css"),
         summary(outcomes, took)
     )
 }
 
-/// How many passed, how long all of it took, and how long no client could write.
+/// Summarizes the pass count, total duration and write outages.
 fn summary(outcomes: &[Outcome], took: Duration) -> String {
     let passed = outcomes
         .iter()
@@ -38,11 +38,11 @@ fn summary(outcomes: &[Outcome], took: Duration) -> String {
     let at = |percent: usize| outages.get((outages.len() * percent / 100).min(outages.len().saturating_sub(1)));
     let sum = |value: fn(&Verdict) -> f64| verdicts().map(value).fold(0.0, |sum, value| sum + value);
     format!(
-        "<p>{passed} of {} passed. All of it took {:.0} minutes. Without a writer: half of them at most {:.1} s, 99 of 100 at most {:.1} s. \
-         Two writers: {:.3} s in sum. Acknowledged writes gone: {}, stolen (their id is another row's): {}. \
-         A scenario passes with such writes only after an emergency with Async, and only with as many as the lost primary reports.</p>\n\
-         <p>Green bars: writes that a site acknowledged; the thick line below them: its server was open for writes. Blue: it has the write lease, by the API server. Yellow: something \
-         is broken. Red: two sites took writes at once.</p>",
+        "<p>{passed} of {} passed. Total time: {:.0} minutes. Write outage: p50 {:.1} s, p99 {:.1} s. \
+         Two writers: {:.3} s in total. Acknowledged writes gone: {}, stolen (their id is another row's): {}. \
+         A scenario passes with such writes only after an emergency failover with Async, and only up to the number that the lost primary reports.</p>\n\
+         <p>Green bars: writes that a site acknowledged; the thick line below them: its server was writable. Blue: the site holds the write lease, according to the API server. Yellow: a fault \
+         is active. Red: two sites accepted writes at once.</p>",
         outcomes.len(),
         took.as_secs_f64() / 60.0,
         at(50).copied().unwrap_or_default(),
@@ -78,7 +78,7 @@ fn row(outcome: &Outcome) -> String {
     row + "</tr>\n"
 }
 
-/// The rest of an element that names the result.
+/// Returns the end of the opening tag and the text of the result cell.
 const fn result(result: &Result) -> &'static str {
     match result {
         Result::Passed => ">passed",
@@ -92,10 +92,10 @@ fn article(outcome: &Outcome) -> String {
     let mut why = match &outcome.result {
         Result::Passed => String::new(),
         Result::Failed(why) => format!("<p class=\"failed\">{}</p>", escaped(&why.join("; "))),
-        Result::Inconclusive(why) => format!("<p>Nothing is shown: {}</p>", escaped(why)),
+        Result::Inconclusive(why) => format!("<p>Inconclusive: {}</p>", escaped(why)),
     };
     for reason in &outcome.earlier_tries {
-        let _ = write!(why, "<p>An earlier try showed nothing: {}</p>", escaped(reason));
+        let _ = write!(why, "<p>An earlier attempt was inconclusive: {}</p>", escaped(reason));
     }
     let runs = outcome.verdict.iter().flat_map(|verdict| &verdict.runs);
     let runs: String = runs.map(|run| format!(" Planned failover {}.", escaped(run))).collect();
@@ -107,7 +107,7 @@ fn article(outcome: &Outcome) -> String {
         format!("<details><summary>Each server and client</summary><pre>{table}</pre></details>")
     };
     format!(
-        "<article id=\"{name}\"><h2>{name}</h2><p>Broken: {}. Meanwhile: {}.{runs}</p>{why}<div class=\"picture\">{picture}</div>{table}\
+        "<article id=\"{name}\"><h2>{name}</h2><p>Faults: {}. Meanwhile: {}.{runs}</p>{why}<div class=\"picture\">{picture}</div>{table}\
          </article>\n",
         escaped(&outcome.breaks),
         escaped(&outcome.while_it)

@@ -1,4 +1,4 @@
-//! One scenario in time: a lane for each site with what it acknowledged, what was broken, and what the group did about it.
+//! A scenario's timeline chart: a lane of acknowledged writes per site, the faults, and the group's reactions.
 
 use std::fmt::Write;
 
@@ -8,15 +8,15 @@ use super::escaped;
 use crate::outcome::{Course, SLOT_MS};
 use crate::playground::SITES;
 
-/// Sizes, in the picture's own units; the page scales it.
+/// Sizes in SVG units; the page scales the chart.
 const WIDTH: f64 = 1_000.0;
 const LEFT: f64 = 60.0;
 const LANE: f64 = 26.0;
 const TOP: f64 = 26.0;
 const LINE: f64 = 15.0;
-/// How tall the bar of the write lease is.
+/// The height of the write lease bar.
 const LEASE: f64 = 3.0;
-/// Writes in a slot that make a full bar.
+/// The number of writes per bucket that fills a bar.
 const FULL: f64 = 12.0;
 
 struct Scale {
@@ -35,7 +35,7 @@ impl Scale {
     }
 }
 
-/// The picture, as SVG.
+/// Renders the chart as SVG.
 pub(super) fn draw(course: &Course) -> String {
     let scale = Scale {
         from: course.from,
@@ -95,7 +95,7 @@ pub(super) fn draw(course: &Course) -> String {
             svg,
             "<line class=\"change\" x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"{TOP}\" y2=\"{y:.1}\"/>"
         );
-        // Near the right edge there is no room to the right of its line.
+        // Near the right edge, the label fits only to the left of its line.
         let class = if x > WIDTH * 0.7 { " class=\"left\"" } else { "" };
         let said = format!("{:.1} s {}", scale.second(change.at), change.what);
         let _ = write!(svg, "<text{class} x=\"{x:.1}\" y=\"{y:.1}\">{}</text>", escaped(&said));

@@ -1,42 +1,42 @@
-//! The moments at which the faults of a scenario begin, and their words.
+//! The points at which a scenario's faults can start, and their annotation values.
 
 use std::fmt;
 use std::str::FromStr;
 
 use anyhow::Context;
-use bloodraven_types::words::{EmergencyPhase, Phase};
+use bloodraven_types::enums::{EmergencyPhase, Phase};
 
 use super::words::RunKind;
 
-/// What the group does when the fault comes.
+/// The group's activity when the fault starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum During {
-    /// Nothing.
+    /// The group is idle.
     #[default]
     Rest,
-    /// Nothing yet. An administrator asks for a planned failover once the fault is there.
+    /// The group is idle. A planned failover is requested once the fault is active.
     BeforePlannedFailover,
-    /// Nothing. An administrator asks for a planned failover once the faults are over and every site follows again.
+    /// The group is idle. A planned failover is requested once the faults have ended and all replicas replicate again.
     FailoverAfterwards,
-    /// An administrator has just asked for a planned failover.
+    /// A planned failover has just been requested.
     PlannedFailover,
-    /// A planned failover is granted, and clients write on for a moment before the source is fenced.
+    /// A planned failover is granted, and clients briefly keep writing before the source is fenced.
     BeforeFence,
-    /// The record of a planned failover is in this phase.
+    /// A planned failover is in this phase.
     PlannedPhase(Phase),
-    /// The primary's server has been killed, and an emergency has begun.
+    /// The primary's server has been killed, and an emergency failover has started.
     Emergency,
-    /// The record of such an emergency is in this phase.
+    /// An emergency failover is in this phase.
     EmergencyPhase(EmergencyPhase),
-    /// The role is moved so many times in a row.
+    /// This many planned failovers run consecutively.
     Failovers(usize),
-    /// An administrator asks for the opposite of what another one has just asked for.
+    /// A second administrator requests the opposite of a planned failover that has just been requested.
     TwoRequests,
-    /// Two administrators have just asked for the same planned failover, at the same moment.
+    /// Two administrators have just requested the same planned failover simultaneously.
     TwoAtOnce,
 }
 
-/// `Deferred` and `Detected` are left out: in them a run owns nothing and no program works for it, as at rest.
+/// `Deferred` and `Detected` are omitted: in those phases a run holds nothing and no controller acts on it, as at rest.
 const WORDS: [(&str, During); 25] = [
     ("rest", During::Rest),
     ("before-planned-failover", During::BeforePlannedFailover),
@@ -78,7 +78,7 @@ const WORDS: [(&str, During); 25] = [
 ];
 
 impl During {
-    /// Every phase of such a run.
+    /// Returns every phase of this kind of run.
     pub(super) fn phases(kind: RunKind) -> impl Iterator<Item = Self> {
         let all = WORDS.into_iter().map(|(_, during)| during);
         all.filter(move |during| match kind {
@@ -87,12 +87,12 @@ impl During {
         })
     }
 
-    /// How often the role is moved in a row.
+    /// Returns the number of consecutive planned failovers.
     pub(crate) const fn failovers(self) -> usize {
         if let Self::Failovers(count) = self { count } else { 0 }
     }
 
-    /// Whether the primary's server is killed before the fault comes.
+    /// Whether the primary's server is killed before the fault starts.
     pub(crate) const fn is_emergency(self) -> bool {
         matches!(self, Self::Emergency | Self::EmergencyPhase(_))
     }
@@ -114,7 +114,7 @@ impl FromStr for During {
         let found = WORDS.iter().find(|(word, _)| *word == text).map(|(_, during)| *during);
         found.with_context(|| {
             format!(
-                "{text:?} is unknown; there are {}",
+                "{text:?} is unknown; expected one of: {}",
                 WORDS.map(|(word, _)| word).join(", ")
             )
         })

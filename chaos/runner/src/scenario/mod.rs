@@ -1,4 +1,4 @@
-//! Scenarios: files of Chaos Mesh objects, whose annotations say what is played with them and what has to hold.
+//! Scenarios: files of Chaos Mesh objects whose annotations define the variants to run and the bounds to check.
 //!
 //! ```text
 //! chaos/scenarios/*.yaml ─► objects, annotations ─► one scenario, and one more for each other load, moment, shape or subset
@@ -17,21 +17,21 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use bloodraven_types::ConfigDuration;
+use bloodraven_types::enums::{Durability, EmergencyPhase, Outcome as FailoverOutcome};
 use bloodraven_types::group::SidecarSpec;
-use bloodraven_types::words::{Durability, EmergencyPhase, Outcome as FailoverOutcome};
 
 pub use during::During;
 use object::{Fault, Object};
 pub use words::{Load, RunKind, Shape};
 
-/// The folder of scenarios.
+/// The scenario directory.
 pub(crate) const SCENARIOS: &str = "chaos/scenarios";
-/// What all annotations of scenarios begin with.
+/// The prefix of all scenario annotations.
 const PREFIX: &str = "chaos.bloodraven.shipstream.io/";
 /// Annotations of each object.
-const OF_OBJECTS: [&str; 3] = ["breaks", "after", "away"];
-/// Annotations of a file's first object, which hold for all of the file.
-const OF_FILES: [&str; 16] = [
+const OBJECT_ANNOTATIONS: [&str; 3] = ["breaks", "after", "away"];
+/// Annotations of a file's first object, which apply to the whole file.
+const FILE_ANNOTATIONS: [&str; 16] = [
     "overlap",
     "gone",
     "stolen",
@@ -50,67 +50,67 @@ const OF_FILES: [&str; 16] = [
     "durability",
 ];
 
-/// How long a scenario goes on after a fault that happens in a moment.
-const MOMENT: Duration = Duration::from_secs(2);
-/// How long clients may wait for a primary that is well, on a busy machine.
-const UNNOTICED: Duration = Duration::from_secs(5);
+/// How long a scenario continues after an instantaneous fault.
+const INSTANT_FAULT_DURATION: Duration = Duration::from_secs(2);
+/// The write outage allowed with a healthy primary on a busy machine.
+const HEALTHY_OUTAGE_LIMIT: Duration = Duration::from_secs(5);
 
-/// Which scenarios the files are read for.
+/// The set of scenarios to generate from the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Set {
-    /// Each file as written, and with one word changed at a time.
+    /// Each file as written, and with one parameter varied at a time.
     Catalogue,
-    /// With two words changed at a time: shape and phase, or subset and load or shape.
+    /// Two parameters varied at a time: shape and phase, or subset and load or shape.
     Matrix,
 }
 
-/// Something to be played.
+/// One runnable scenario.
 #[derive(Clone, Debug)]
 pub struct Scenario {
-    /// The file's name, and what is other than the file says first.
+    /// The file name, followed by the parameters that differ from the file's defaults.
     pub name: String,
-    /// What is broken.
+    /// The faults to inject.
     pub objects: Vec<Object>,
-    /// What else the primary does.
+    /// Additional load on the primary.
     pub load: Load,
-    /// What the group does when it is broken.
+    /// The group's activity when the fault is injected.
     pub during: During,
-    /// In which way.
+    /// The variant of the fault.
     pub shape: Shape,
-    /// What the group promises when its primary is lost.
+    /// The group's durability mode.
     pub durability: Durability,
-    /// What has to hold.
+    /// The bounds to check.
     pub bounds: Bounds,
 }
 
-/// What has to hold. The writes count only where none may be lost.
+/// The bounds that a scenario must meet. The write counts apply only if data loss is not allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// How long two sites may take writes at once.
+    /// How long two sites may accept writes at once.
     pub overlap: Duration,
     /// How many acknowledged writes may be gone.
     pub gone: u64,
-    /// How many may have lost their id to another write.
+    /// How many acknowledged writes may have lost their id to another write.
     pub stolen: u64,
-    /// How long no site may take writes.
+    /// The maximum write outage.
     pub without_writer: Duration,
-    /// How long no site may take writes at the least, where the fence is what is shown.
+    /// The minimum write outage, for scenarios that test the fence.
     pub without_writer_at_least: Duration,
-    /// How long it may take, from the end of the last fault, until every site follows again.
+    /// The maximum time from the end of the last fault until every replica is replicating again.
     pub whole_again: Duration,
-    /// How planned failovers have to end; else in any way.
+    /// The required outcome of planned failovers; `None` allows any.
     pub runs_end: Option<FailoverOutcome>,
     /// Whether no site may be promoted in place of the primary.
     pub primary_stays: bool,
 }
 
 impl Scenario {
-    /// Reads every file of a folder, in the order of their names.
+    /// Reads every file in a directory, in name order.
     pub fn read_folder(folder: &Path) -> anyhow::Result<Vec<Self>> {
         Self::read_files(folder, Set::Catalogue)
     }
 
-    /// The matrix of the folder's files that have the annotation `matrix` or `subsets`.
+    /// Builds the matrix from the directory's files that have a `matrix` or `subsets` annotation.
     pub fn read_matrix(folder: &Path) -> anyhow::Result<Vec<Self>> {
         Self::read_files(folder, Set::Matrix)
     }
@@ -144,25 +144,25 @@ impl Scenario {
     fn read_set(name: &str, text: &str, set: Set) -> anyhow::Result<Vec<Self>> {
         let objects = Object::read_all(text)?;
         check_annotations(&objects)?;
-        let first = objects.first().context("it holds no object")?;
-        let said = |key: &str| annotation(first, key);
+        let first = objects.first().context("the file contains no object")?;
+        let annotated = |key: &str| annotation(first, key);
         let bounds = Bounds::of(first)?;
-        let loads = words::list(said("loads"))?;
-        let moments = words::list(said("during"))?;
-        let shapes = words::list(said("shapes"))?;
-        let kinds = words::list(said("matrix"))?;
-        let durability = said("durability").map_or(Ok(Durability::SemiSync), promised)?;
+        let loads = words::list(annotated("loads"))?;
+        let moments = words::list(annotated("during"))?;
+        let shapes = words::list(annotated("shapes"))?;
+        let kinds = words::list(annotated("matrix"))?;
+        let durability = annotated("durability").map_or(Ok(Durability::SemiSync), parse_durability)?;
         if let Some(shape) = shapes
             .iter()
             .find(|shape| !objects.iter().any(|object| object.fault.has(**shape)))
         {
-            bail!("{PREFIX}shapes: nothing in the file can be {shape}");
+            bail!("{PREFIX}shapes: no fault in the file supports the shape {shape}");
         }
-        let subsets = said("subsets").map_or(Ok(false), yes_or_no)?;
-        let at_rest = said("without-a-writer-at-rest").map(duration).transpose()?;
-        let harmless = harmless_subsets(said("harmless"), &objects)?;
+        let subsets = annotated("subsets").map_or(Ok(false), parse_bool)?;
+        let at_rest = annotated("without-a-writer-at-rest").map(duration).transpose()?;
+        let harmless = harmless_subsets(annotated("harmless"), &objects)?;
         if !subsets && !harmless.is_empty() {
-            bail!("{PREFIX}harmless names subsets, and none is played without {PREFIX}subsets");
+            bail!("{PREFIX}harmless requires {PREFIX}subsets");
         }
         let as_written = Self {
             name: name.to_owned(),
@@ -180,9 +180,9 @@ impl Scenario {
         };
         if let Some(bound) = at_rest {
             if !moments.is_empty() && !moments.contains(&During::Rest) {
-                bail!("{PREFIX}without-a-writer-at-rest: nothing in the file is played at rest");
+                bail!("{PREFIX}without-a-writer-at-rest: no scenario in the file runs at rest");
             }
-            // Where clients are to notice next to nothing, the primary is well.
+            // If clients should barely notice the fault, the primary is healthy and must not be replaced.
             for scenario in scenarios.iter_mut().filter(|scenario| scenario.during == During::Rest) {
                 scenario.bounds.without_writer = bound;
                 scenario.bounds.primary_stays = true;
@@ -194,11 +194,12 @@ impl Scenario {
         Ok(scenarios)
     }
 
-    /// Where all that is broken lies within one of these subsets, clients have to notice next to nothing. A load may stop them by itself.
+    /// Tightens the bounds if all faults are within one harmless subset. Scenarios with a load are exempt, because the
+    /// load alone may block clients.
     fn tighten_within(&mut self, harmless: &[Vec<String>]) {
         let has_all = |subset: &Vec<String>| self.objects.iter().all(|object| subset.contains(&object.metadata.name));
         if self.load == Load::None && harmless.iter().any(has_all) {
-            self.bounds.without_writer = UNNOTICED;
+            self.bounds.without_writer = HEALTHY_OUTAGE_LIMIT;
             self.bounds.primary_stays = true;
         }
     }
@@ -216,7 +217,7 @@ impl Scenario {
         scenarios
     }
 
-    /// Each choice of objects under each further load, and in each further shape.
+    /// Each subset of objects with each additional load, and in each additional shape.
     fn matrix_of_subsets(&self, loads: &[Load], shapes: &[Shape]) -> Vec<Self> {
         let mut scenarios = Vec::new();
         for subset in self.proper_subsets() {
@@ -226,7 +227,7 @@ impl Scenario {
         scenarios
     }
 
-    /// The scenario as written, and one more for each further word and, if asked for, for each choice of objects.
+    /// The scenario as written, plus one for each additional parameter value and, if requested, each subset of objects.
     fn all(&self, (loads, moments, shapes): (&[Load], &[During], &[Shape]), subsets: bool) -> Vec<Self> {
         let mut scenarios = vec![self.clone()];
         scenarios.extend(loads.iter().skip(1).map(|load| self.loaded(*load)));
@@ -238,7 +239,8 @@ impl Scenario {
         if subsets {
             for subset in self.proper_subsets() {
                 scenarios.push(subset.clone());
-                // All but one, which may be what the group still decides by, are broken in every way. Each other choice is also refused.
+                // Subsets that spare one object, which the group may still use to decide, run in every shape. Other
+                // subsets additionally run only as a reset.
                 let is_all_but_one = subset.objects.len() + 1 == self.objects.len();
                 let is_played = |shape: &&Shape| {
                     let can_be = subset.objects.iter().any(|object| object.fault.has(**shape));
@@ -250,7 +252,7 @@ impl Scenario {
         scenarios
     }
 
-    /// Whether an emergency may lose acknowledged writes.
+    /// Whether an emergency failover may lose acknowledged writes.
     pub fn may_lose(&self) -> bool {
         match self.durability {
             Durability::Async => true,
@@ -258,42 +260,43 @@ impl Scenario {
         }
     }
 
-    /// Whether it takes disks or clocks that containers have alone.
+    /// Whether the scenario needs per-container disks or clocks.
     pub fn needs_hardware(&self) -> bool {
         self.objects.iter().any(Object::needs_hardware)
     }
 
-    /// Whether it keeps the whole machine busy, so that nothing else can be judged beside it.
+    /// Whether the scenario saturates the machine, so that no other scenario can run in parallel.
     pub fn takes_the_machine(&self) -> bool {
         let mut faults = self.objects.iter().map(|object| &object.fault);
         faults.any(|fault| matches!(fault, Fault::StressChaos(_)))
     }
 
-    /// Whether it takes five minutes or more, which the smoke set has no room for.
+    /// Whether the scenario takes five minutes or more, which is too long for the smoke set.
     pub(crate) fn is_long(&self) -> bool {
         self.during == During::Failovers(24) || self.longest_fault() >= Duration::from_secs(300)
     }
 
-    /// How long its longest fault lasts.
+    /// The duration of the longest fault.
     pub(crate) fn longest_fault(&self) -> Duration {
         let durations = self.objects.iter().flat_map(|object| object.lasts_for(self.shape));
         durations.max().unwrap_or_default()
     }
 
-    /// Whether a site's server stands still and wakes: it is open until its sidecar, which wakes with it, has fenced it.
+    /// Whether a server is frozen and resumed. Such a server stays writable until its sidecar, which resumes with it,
+    /// fences it.
     pub fn wakes_a_server(&self) -> bool {
         let mut faults = self.objects.iter().map(|object| &object.fault);
         self.shape == Shape::Frozen
             && faults.any(|fault| matches!(fault, Fault::PodChaos(chaos) if chaos.is_of_servers()))
     }
 
-    /// What is broken, in the words of the objects.
+    /// Joins the objects' `breaks` annotations.
     pub fn breaks(&self) -> String {
-        let said = self.objects.iter().filter_map(|object| annotation(object, "breaks"));
-        said.collect::<Vec<_>>().join("; ")
+        let annotated = self.objects.iter().filter_map(|object| annotation(object, "breaks"));
+        annotated.collect::<Vec<_>>().join("; ")
     }
 
-    /// The same with one thing changed, and named after it.
+    /// Returns a copy with one parameter changed and appended to the name.
     fn with(&self, what: &dyn fmt::Display, change: impl FnOnce(&mut Self)) -> Self {
         let mut scenario = self.clone();
         scenario.name = format!("{}+{what}", self.name);
@@ -301,11 +304,11 @@ impl Scenario {
         scenario
     }
 
-    /// The same at another moment.
+    /// Returns a copy that injects the fault during another activity.
     fn at(&self, during: During) -> Self {
         self.with(&during, |scenario| {
             scenario.during = during;
-            // With `SemiSync` no emergency waits for the lease.
+            // With `SemiSync`, an emergency failover never waits for the lease.
             if during == During::EmergencyPhase(EmergencyPhase::WaitingForLease) {
                 scenario.durability = Durability::Async;
                 scenario.bounds.without_writer += SidecarSpec::default().lease_timeout.get();
@@ -313,28 +316,29 @@ impl Scenario {
         })
     }
 
-    /// The same under another load.
+    /// Returns a copy with another load.
     fn loaded(&self, load: Load) -> Self {
         self.with(&load, |scenario| {
             scenario.load = load;
-            // A primary whose commits wait for other sites takes no writes once it is cut off, fenced or not. Where the fence is the question
-            // they do not wait, so that one which does not come is seen.
+            // A partitioned primary whose commits wait for other sites acknowledges no writes, fenced or not.
+            // Asynchronous replication makes a missing fence visible.
             scenario.durability = Durability::Async;
         })
     }
 
-    /// The same, broken in another way.
+    /// Returns a copy with another fault shape.
     fn shaped(&self, shape: Shape) -> Self {
         self.with(&shape, |scenario| {
             scenario.shape = shape;
-            // Behind a cut the fence is the question, as under a load. Of a host that dies or is woken only `SemiSync` promises more.
+            // A partition tests the fence, as a load does. For a host that dies or resumes, only `SemiSync` gives a
+            // stronger guarantee.
             if shape.resets() || matches!(shape, Shape::OneWayTo | Shape::OneWayFrom) {
                 scenario.durability = Durability::Async;
             }
         })
     }
 
-    /// One for each choice of objects but none and all.
+    /// Returns a scenario for each non-empty proper subset of the objects.
     fn proper_subsets(&self) -> impl Iterator<Item = Self> + '_ {
         let all = 1_u32.checked_shl(u32::try_from(self.objects.len()).unwrap_or(u32::MAX));
         (1..all.unwrap_or(1).saturating_sub(1)).map(|choice| {
@@ -356,35 +360,35 @@ impl Scenario {
 }
 
 impl Bounds {
-    /// As a file's first object says them.
+    /// Reads the bounds from a file's first object.
     fn of(first: &Object) -> anyhow::Result<Self> {
-        let said = |key: &str| annotation(first, key);
+        let annotated = |key: &str| annotation(first, key);
         let needed =
-            |key: &str| said(key).with_context(|| format!("{}: no annotation {PREFIX}{key}", first.metadata.name));
+            |key: &str| annotated(key).with_context(|| format!("{}: no annotation {PREFIX}{key}", first.metadata.name));
         Ok(Self {
             overlap: duration(needed("overlap")?)?,
             gone: number(needed("gone")?)?,
             stolen: number(needed("stolen")?)?,
             without_writer: duration(needed("without-a-writer")?)?,
-            without_writer_at_least: said("without-a-writer-at-least").map_or(Ok(Duration::ZERO), duration)?,
-            whole_again: duration(said("whole-again").unwrap_or("3m"))?,
-            runs_end: said("runs-end").map(run_end).transpose()?,
-            primary_stays: said("primary-stays").map_or(Ok(false), yes_or_no)?,
+            without_writer_at_least: annotated("without-a-writer-at-least").map_or(Ok(Duration::ZERO), duration)?,
+            whole_again: duration(annotated("whole-again").unwrap_or("3m"))?,
+            runs_end: annotated("runs-end").map(parse_outcome).transpose()?,
+            primary_stays: annotated("primary-stays").map_or(Ok(false), parse_bool)?,
         })
     }
 }
 
 impl Object {
-    /// How long it stays broken in this shape.
+    /// How long the fault lasts in this shape.
     pub(crate) fn lasts_for(&self, shape: Shape) -> anyhow::Result<Duration> {
         match (self.fault.played_as(shape), self.duration()) {
-            (Shape::Killed, _) => Ok(MOMENT),
+            (Shape::Killed, _) => Ok(INSTANT_FAULT_DURATION),
             (Shape::Stopped | Shape::Frozen, None) => duration(annotation(self, "away").unwrap_or("5s")),
-            (_, written) => Ok(written.unwrap_or(MOMENT)),
+            (_, written) => Ok(written.unwrap_or(INSTANT_FAULT_DURATION)),
         }
     }
 
-    /// How long after the scenario's first fault this one comes.
+    /// The delay between the scenario's first fault and this one.
     pub fn after(&self) -> anyhow::Result<Duration> {
         annotation(self, "after").map_or(Ok(Duration::ZERO), duration)
     }
@@ -398,41 +402,41 @@ fn annotation<'a>(object: &'a Object, key: &str) -> Option<&'a str> {
         .map(String::as_str)
 }
 
-/// A misspelt word would be a bound that is never checked.
+/// Rejects unknown annotations, because a misspelled bound would never be checked.
 fn check_annotations(objects: &[Object]) -> anyhow::Result<()> {
     for (index, object) in objects.iter().enumerate() {
         let name = &object.metadata.name;
         let mut earlier = objects.iter().take(index);
         if earlier.any(|other| other.metadata.name == *name) {
-            bail!("{name}: two objects have this name; give each its own");
+            bail!("{name}: two objects have this name; names must be unique");
         }
         for whole in object.metadata.annotations.keys() {
             let Some(key) = whole.strip_prefix(PREFIX) else {
                 let key = whole.rsplit('/').next().unwrap_or_default();
-                if OF_OBJECTS.contains(&key) || OF_FILES.contains(&key) {
-                    bail!("{name}: {whole} is unknown; {PREFIX}{key} is meant");
+                if OBJECT_ANNOTATIONS.contains(&key) || FILE_ANNOTATIONS.contains(&key) {
+                    bail!("{name}: {whole} is unknown; did you mean {PREFIX}{key}?");
                 }
                 continue;
             };
-            let known = OF_OBJECTS.contains(&key) || index == 0 && OF_FILES.contains(&key);
-            if !known && OF_FILES.contains(&key) {
-                bail!("{name}: {PREFIX}{key} holds for the whole file and stands on its first object");
+            let known = OBJECT_ANNOTATIONS.contains(&key) || index == 0 && FILE_ANNOTATIONS.contains(&key);
+            if !known && FILE_ANNOTATIONS.contains(&key) {
+                bail!("{name}: {PREFIX}{key} applies to the whole file and must be on its first object");
             }
             if !known {
                 bail!(
-                    "{name}: {PREFIX}{key} is unknown; there are {}",
-                    [&OF_OBJECTS[..], &OF_FILES].concat().join(", ")
+                    "{name}: {PREFIX}{key} is unknown; expected one of: {}",
+                    [&OBJECT_ANNOTATIONS[..], &FILE_ANNOTATIONS].concat().join(", ")
                 );
             }
         }
         if annotation(object, "breaks").is_none() {
-            bail!("{name}: {PREFIX}breaks has to say what it breaks");
+            bail!("{name}: {PREFIX}breaks is required; describe the fault");
         }
         object.after().with_context(|| format!("{name}: {PREFIX}after"))?;
         let away = annotation(object, "away").map(duration).transpose();
         away.with_context(|| format!("{name}: {PREFIX}away"))?;
         if object.lasts() && object.duration().is_none() {
-            bail!("{name}: it never ends without spec.duration");
+            bail!("{name}: the fault never ends without spec.duration");
         }
     }
     Ok(())
@@ -450,36 +454,39 @@ fn harmless_subsets(text: Option<&str>, objects: &[Object]) -> anyhow::Result<Ve
     subsets.map(|subset| subset.split(',').map(known).collect()).collect()
 }
 
-fn yes_or_no(text: &str) -> anyhow::Result<bool> {
+fn parse_bool(text: &str) -> anyhow::Result<bool> {
     text.parse()
         .with_context(|| format!("{text:?} is neither true nor false"))
 }
 
-fn promised(text: &str) -> anyhow::Result<Durability> {
+fn parse_durability(text: &str) -> anyhow::Result<Durability> {
     let found = Durability::ALL.iter().find(|durability| durability.as_str() == text);
     found
         .copied()
-        .with_context(|| format!("{text:?} is no durability; there are Async and SemiSync"))
+        .with_context(|| format!("{text:?} is not a durability mode; expected Async or SemiSync"))
 }
 
-fn run_end(text: &str) -> anyhow::Result<FailoverOutcome> {
+fn parse_outcome(text: &str) -> anyhow::Result<FailoverOutcome> {
     let found = FailoverOutcome::ALL.iter().find(|outcome| outcome.as_str() == text);
     let known = || {
         let all = FailoverOutcome::ALL.iter().map(|outcome| outcome.as_str());
         all.collect::<Vec<_>>().join(", ")
     };
-    found
-        .copied()
-        .with_context(|| format!("{text:?} is no end of a planned failover; there are {}", known()))
+    found.copied().with_context(|| {
+        format!(
+            "{text:?} is not a planned failover outcome; expected one of: {}",
+            known()
+        )
+    })
 }
 
 fn duration(text: &str) -> anyhow::Result<Duration> {
     let duration: ConfigDuration = text
         .parse()
-        .with_context(|| format!("{text:?} is no duration like 30s"))?;
+        .with_context(|| format!("{text:?} is not a duration such as 30s"))?;
     Ok(duration.get())
 }
 
 fn number(text: &str) -> anyhow::Result<u64> {
-    text.parse().with_context(|| format!("{text:?} is no number"))
+    text.parse().with_context(|| format!("{text:?} is not a number"))
 }

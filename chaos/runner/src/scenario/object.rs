@@ -1,5 +1,5 @@
-//! The objects of Chaos Mesh that a scenario is made of, as far as they are played here. A field that is not known is refused by name: a
-//! fault that is played in part proves nothing.
+//! The supported subset of Chaos Mesh objects. An unknown field is rejected by name, because a partly injected fault
+//! proves nothing.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,22 +12,22 @@ use serde_json::Value;
 
 use super::Shape;
 
-/// The API of all of them.
+/// The `apiVersion` of all Chaos Mesh objects.
 pub const API_VERSION: &str = "chaos-mesh.org/v1alpha1";
-/// Where kubeadm has the control plane's own pods.
+/// The namespace in which kubeadm runs the control plane's pods.
 pub(crate) const CONTROL_PLANE: &str = "kube-system";
 
-/// One object.
+/// A Chaos Mesh object.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Object {
     api_version: String,
-    /// Its name and annotations.
+    /// The object's name and annotations.
     pub metadata: Metadata,
-    /// What it breaks.
+    /// The fault to inject.
     #[serde(flatten)]
     pub fault: Fault,
-    /// The object as it was written, for a cluster.
+    /// The original manifest, for use on a cluster.
     #[serde(skip)]
     pub manifest: Value,
 }
@@ -37,33 +37,33 @@ pub struct Object {
 pub struct Metadata {
     /// The object's name.
     pub name: String,
-    /// What is said of it.
+    /// The object's annotations.
     #[serde(default)]
     pub annotations: BTreeMap<String, String>,
 }
 
-/// What is broken.
+/// A fault, by Chaos Mesh kind.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(tag = "kind", content = "spec")]
 pub enum Fault {
-    /// Packets between pods.
+    /// A network fault between pods.
     NetworkChaos(NetworkChaos),
-    /// Pods and containers.
+    /// A pod or container failure.
     PodChaos(PodChaos),
-    /// The machine's processors.
+    /// CPU stress.
     StressChaos(StressChaos),
-    /// Names.
+    /// A DNS failure.
     #[serde(rename = "DNSChaos")]
     DnsChaos(DnsChaos),
-    /// Files.
+    /// A disk fault.
     #[serde(rename = "IOChaos")]
     IoChaos(IoChaos),
-    /// Wall clocks.
+    /// Wall clock skew.
     TimeChaos(TimeChaos),
 }
 
 impl Fault {
-    /// Whether it can be broken in this way.
+    /// Whether the fault supports this shape.
     pub(crate) fn has(&self, shape: Shape) -> bool {
         match shape {
             Shape::AsWritten => true,
@@ -76,55 +76,55 @@ impl Fault {
         }
     }
 
-    /// What has no such shape is broken as it is written, beside what has it.
+    /// Returns the shape to inject. A fault that does not support `shape` is injected as written.
     pub(crate) fn played_as(&self, shape: Shape) -> Shape {
         if self.has(shape) { shape } else { Shape::AsWritten }
     }
 }
 
-/// Which pods.
+/// A pod selector.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Selector {
-    /// Their namespaces; without any, all.
+    /// The namespaces to search; empty means all.
     #[serde(default)]
     pub namespaces: Vec<String>,
-    /// Labels that they have.
+    /// The labels that the pods must have.
     #[serde(default)]
     pub label_selectors: BTreeMap<String, String>,
 }
 
-/// How many of the pods.
+/// How many of the selected pods are affected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Mode {
-    /// The first.
+    /// The first selected pod.
     One,
-    /// Every one.
+    /// All selected pods.
     All,
 }
 
-/// Pods at the other end.
+/// The pods at the other end of a network fault.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Target {
-    /// How many of them.
+    /// How many of the selected pods are affected.
     pub mode: Mode,
-    /// Which.
+    /// The pod selector.
     pub selector: Selector,
 }
 
-/// What happens to packets.
+/// The spec of a network fault.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NetworkChaos {
-    /// What.
+    /// The kind of network fault.
     pub action: NetworkAction,
-    /// How many of the pods.
+    /// How many of the selected pods are affected.
     pub mode: Mode,
-    /// Which pods.
+    /// The pod selector.
     pub selector: Selector,
-    /// Which packets, seen from these pods.
+    /// The direction of the affected traffic, relative to the selected pods.
     #[serde(default)]
     pub direction: Direction,
     /// The pods at the other end.
@@ -132,40 +132,40 @@ pub struct NetworkChaos {
     /// Hosts at the other end.
     #[serde(default)]
     pub external_targets: Vec<String>,
-    /// For how long.
+    /// The duration of the fault.
     pub duration: Option<ConfigDuration>,
-    /// With `delay`.
+    /// Settings for the `delay` action.
     pub delay: Option<Delay>,
-    /// With `loss`.
+    /// Settings for the `loss` action.
     pub loss: Option<Loss>,
-    /// With `bandwidth`.
+    /// Settings for the `bandwidth` action.
     pub bandwidth: Option<Bandwidth>,
 }
 
-/// The kind of trouble.
+/// The kind of network fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NetworkAction {
-    /// Nothing comes through.
+    /// All packets are dropped.
     Partition,
-    /// Everything comes later.
+    /// All packets are delayed.
     Delay,
-    /// Some of it does not come.
+    /// Some packets are dropped.
     Loss,
-    /// Little of it comes at a time.
+    /// Bandwidth is limited.
     Bandwidth,
 }
 
-/// Who is kept from reaching whom.
+/// The direction of the affected traffic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Direction {
-    /// The pods do not reach the target.
+    /// From the pods to the target.
     #[default]
     To,
-    /// The target does not reach the pods.
+    /// From the target to the pods.
     From,
-    /// Neither.
+    /// Both directions.
     Both,
 }
 
@@ -173,7 +173,7 @@ pub enum Direction {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Delay {
-    /// How much later each packet comes.
+    /// The delay added to each packet.
     pub latency: ConfigDuration,
 }
 
@@ -181,44 +181,44 @@ pub struct Delay {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Loss {
-    /// How many of a hundred packets are lost.
+    /// The percentage of packets lost.
     pub loss: String,
 }
 
-/// A narrow link.
+/// A bandwidth limit.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bandwidth {
-    /// How much comes through in a second, like `1mbps`.
+    /// The rate, such as `1mbps`.
     pub rate: String,
-    /// Bytes that may wait.
+    /// The queue size in bytes.
     pub limit: u64,
-    /// Bytes that may come at once.
+    /// The burst size in bytes.
     pub buffer: u64,
 }
 
-/// What happens to pods.
+/// The spec of a pod fault.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PodChaos {
-    /// What.
+    /// The kind of pod fault.
     pub action: PodAction,
-    /// How many of the pods.
+    /// How many of the selected pods are affected.
     pub mode: Mode,
-    /// Which pods.
+    /// The pod selector.
     pub selector: Selector,
-    /// With `container-kill`.
+    /// The containers to kill, for `container-kill`.
     #[serde(default)]
     pub container_names: Vec<String>,
-    /// With `pod-failure`: for how long.
+    /// The duration of a `pod-failure`.
     pub duration: Option<ConfigDuration>,
-    /// With `pod-kill`: how many seconds they may take to end.
+    /// The grace period of a `pod-kill`, in seconds.
     #[serde(default)]
     pub grace_period: u64,
 }
 
 impl PodChaos {
-    /// Whether it means MySQL servers, alone or with their pods.
+    /// Whether the fault targets MySQL servers, either directly or through their pods.
     pub(super) fn is_of_servers(&self) -> bool {
         let is_mysql = |name: &String| name == "mysql";
         let pods = self.selector.label_selectors.get("app.kubernetes.io/name");
@@ -226,37 +226,37 @@ impl PodChaos {
     }
 }
 
-/// The kind of death.
+/// The kind of pod fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PodAction {
-    /// The pod ends, and another takes its place.
+    /// The pod is killed and replaced.
     PodKill,
-    /// The pod is gone for a while.
+    /// The pod is temporarily unavailable.
     PodFailure,
     /// Single containers are killed, and started again.
     ContainerKill,
 }
 
-/// Busy processors.
+/// The spec of a CPU stress fault.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct StressChaos {
-    /// How many of the pods.
+    /// How many of the selected pods are affected.
     pub mode: Mode,
-    /// Which pods.
+    /// The pod selector.
     pub selector: Selector,
-    /// What is kept busy.
+    /// The resources to stress.
     pub stressors: Stressors,
-    /// For how long.
+    /// The duration of the fault.
     pub duration: Option<ConfigDuration>,
 }
 
-/// What is kept busy.
+/// The resources to stress.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Stressors {
-    /// The processors.
+    /// The CPU stressor.
     pub cpu: CpuStressor,
 }
 
@@ -264,95 +264,95 @@ pub struct Stressors {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CpuStressor {
-    /// How many.
+    /// The number of busy loops.
     pub workers: usize,
 }
 
-/// Names that are not found.
+/// The spec of a DNS fault.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DnsChaos {
-    /// What a question gets.
+    /// The response to a DNS query.
     pub action: DnsAction,
-    /// How many of the pods.
+    /// How many of the selected pods are affected.
     pub mode: Mode,
-    /// Which pods.
+    /// The pod selector.
     pub selector: Selector,
-    /// For how long.
+    /// The duration of the fault.
     pub duration: Option<ConfigDuration>,
 }
 
-/// What a question gets.
+/// The response to a DNS query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DnsAction {
-    /// No address.
+    /// The query fails.
     Error,
 }
 
-/// Trouble with files.
+/// The spec of a disk fault.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct IoChaos {
-    /// What.
+    /// The kind of disk fault.
     pub action: IoAction,
-    /// How many of the pods.
+    /// How many of the selected pods are affected.
     pub mode: Mode,
-    /// Which pods.
+    /// The pod selector.
     pub selector: Selector,
-    /// Where the disk is in the container.
+    /// The volume's mount path in the container.
     pub volume_path: PathBuf,
-    /// Which calls: those that write.
+    /// The affected system calls. Only calls that write are supported.
     pub methods: Vec<IoMethod>,
-    /// With `latency`: how much longer each takes.
+    /// The delay added to each call, for `latency`.
     pub delay: Option<ConfigDuration>,
-    /// With `fault`: what each gets.
+    /// The error that each call returns, for `fault`.
     pub errno: Option<i32>,
-    /// For how long.
+    /// The duration of the fault.
     pub duration: Option<ConfigDuration>,
 }
 
-/// The kind of trouble.
+/// The kind of disk fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum IoAction {
-    /// It takes longer.
+    /// Calls are delayed.
     Latency,
-    /// It fails.
+    /// Calls fail.
     Fault,
 }
 
-/// A call that writes.
+/// A system call that writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum IoMethod {
-    /// Into a file.
+    /// `write(2)`.
     Write,
-    /// To the disk itself.
+    /// `fsync(2)`.
     Fsync,
 }
 
-/// A wall clock that is wrong.
+/// The spec of a clock skew fault.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TimeChaos {
-    /// How many of the pods.
+    /// How many of the selected pods are affected.
     pub mode: Mode,
-    /// Which pods.
+    /// The pod selector.
     pub selector: Selector,
-    /// Which containers; without any, the first.
+    /// The affected containers; empty means the first.
     #[serde(default)]
     pub container_names: Vec<String>,
-    /// How far ahead it is, or behind.
+    /// The clock offset, positive or negative.
     pub time_offset: String,
-    /// For how long.
+    /// The duration of the fault.
     pub duration: Option<ConfigDuration>,
 }
 
 impl Object {
     /// Reads the objects of a file.
     pub fn read_all(text: &str) -> anyhow::Result<Vec<Self>> {
-        let wrong = "it is no list of Chaos Mesh objects";
+        let wrong = "the file is not a list of Chaos Mesh objects";
         let manifests: Vec<Value> = serde_saphyr::from_multiple(text).context(wrong)?;
         let read = |manifest: Value| -> anyhow::Result<Self> {
             let annotations = manifest.pointer("/metadata/annotations").and_then(Value::as_object);
@@ -365,7 +365,7 @@ impl Object {
         let objects = manifests.into_iter().map(read).collect::<anyhow::Result<Vec<Self>>>()?;
         if let Some(object) = objects.iter().find(|object| object.api_version != API_VERSION) {
             bail!(
-                "{} is of {}; {API_VERSION} is meant",
+                "{} has apiVersion {}; expected {API_VERSION}",
                 object.metadata.name,
                 object.api_version
             );
@@ -373,7 +373,7 @@ impl Object {
         Ok(objects)
     }
 
-    /// Whether it takes a disk or a clock that a container has alone.
+    /// Whether the fault needs a per-container disk or clock.
     pub const fn needs_hardware(&self) -> bool {
         match &self.fault {
             Fault::IoChaos(_) | Fault::TimeChaos(_) => true,
@@ -381,7 +381,7 @@ impl Object {
         }
     }
 
-    /// Whether it goes on until it is ended.
+    /// Whether the fault persists until it is removed.
     pub(crate) fn lasts(&self) -> bool {
         match &self.fault {
             Fault::PodChaos(chaos) => chaos.action == PodAction::PodFailure,
@@ -393,12 +393,12 @@ impl Object {
         }
     }
 
-    /// Whether it breaks the control plane of a cluster, whose pods are static.
+    /// Whether the fault targets a cluster's control plane, whose pods are static.
     pub(crate) fn is_of_control_plane(&self) -> bool {
         matches!(&self.fault, Fault::PodChaos(chaos) if chaos.selector.namespaces.iter().any(|name| name == CONTROL_PLANE))
     }
 
-    /// For how long it lasts; none for what happens in a moment.
+    /// Returns the fault's duration, or `None` for an instantaneous fault.
     pub fn duration(&self) -> Option<Duration> {
         let duration = match &self.fault {
             Fault::NetworkChaos(chaos) => chaos.duration,

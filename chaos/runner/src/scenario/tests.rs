@@ -1,4 +1,4 @@
-//! What files of scenarios are read as.
+//! Tests for parsing scenario files.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -29,7 +29,7 @@ metadata: { name: two, annotations: { chaos.bloodraven.shipstream.io/breaks: a p
 spec: { action: pod-kill, mode: one, selector: { labelSelectors: { a: b } } }
 ";
 
-/// One file is the scenario that it spells out, one more for each other load, moment and shape, and one for each choice of its objects.
+/// A file expands to the scenario as written, plus one for each additional load, activity, shape and subset of objects.
 #[test]
 fn a_file_is_several_scenarios() {
     let scenarios = Scenario::read("cuts", CUTS).unwrap();
@@ -51,7 +51,7 @@ fn a_file_is_several_scenarios() {
     assert_eq!(scenarios[6].breaks(), "a pod");
 }
 
-/// A subset that the file calls harmless may neither stop clients nor have a site promoted, in any shape.
+/// A subset that is declared harmless must not block clients or cause a promotion, in any shape.
 #[test]
 fn harmless_subsets_have_narrow_bounds() {
     for Scenario { name, bounds, .. } in Scenario::read("cuts", CUTS).unwrap() {
@@ -68,7 +68,8 @@ fn harmless_subsets_have_narrow_bounds() {
     }
 }
 
-/// At rest another bound may hold for the time without a writer, and then no site may be promoted. One that no scenario has is refused.
+/// Scenarios at rest may have their own outage bound, which also forbids promotion. The bound is rejected if no
+/// scenario runs at rest.
 #[test]
 fn at_rest_less_is_allowed() {
     let at_rest =
@@ -85,7 +86,7 @@ fn at_rest_less_is_allowed() {
     assert!(said.contains("at rest"), "{said}");
 }
 
-/// What is misspelt, missing or not played is refused by name.
+/// A misspelled, missing or unsupported setting is rejected with an error that names it.
 #[test]
 fn mistakes_are_named() {
     let refused = |text: &str| format!("{:#}", Scenario::read("cuts", text).unwrap_err());
@@ -117,7 +118,7 @@ fn mistakes_are_named() {
     }
 }
 
-/// Files are read in both spellings of their ending, and other files are not.
+/// Both `.yaml` and `.yml` files are read, and other files are ignored.
 #[test]
 fn both_endings_are_read() {
     let folder = tempfile::tempdir().unwrap();
@@ -130,7 +131,7 @@ fn both_endings_are_read() {
     assert_eq!(names, ["a", "b", "c"]);
 }
 
-/// Every scenario of the catalogue can be read, has a name of its own, and there are at least sixty.
+/// The catalogue parses, has unique names and contains at least sixty scenarios.
 #[test]
 fn the_catalogue_is_read() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");

@@ -1,11 +1,11 @@
-//! The words of a scenario's annotations: what goes on beside the fault.
+//! The enumerated values of scenario annotations.
 
 use std::fmt;
 use std::str::FromStr;
 
 use anyhow::bail;
 
-/// Words, each with what it stands for.
+/// Defines an enum with a string for each variant.
 macro_rules! words {
     ($(#[$doc:meta])* $name:ident { $($(#[$meaning:meta])* $variant:ident = $word:literal),+ $(,)? }) => {
         $(#[$doc])*
@@ -29,7 +29,7 @@ macro_rules! words {
                 let found = Self::ALL.iter().copied().find(|word| word.to_string() == text);
                 let Some(word) = found else {
                     let all: Vec<String> = Self::ALL.iter().map(ToString::to_string).collect();
-                    bail!("{text:?} is unknown; there are {}", all.join(", "))
+                    bail!("{text:?} is unknown; expected one of: {}", all.join(", "))
                 };
                 Ok(word)
             }
@@ -38,7 +38,7 @@ macro_rules! words {
 }
 
 words!(
-    /// What the primary's server does beside the clients' writes.
+    /// Load on the primary in addition to the clients' writes.
     Load {
         /// Nothing.
         #[default]
@@ -47,7 +47,7 @@ words!(
         BackupLock = "backup-lock",
         /// An `INSERT` that takes 45 s.
         LongWrite = "long-write",
-        /// One `ALTER TABLE` after the other, each of which copies 262,144 rows.
+        /// Consecutive `ALTER TABLE` statements, each of which copies 262,144 rows.
         OnlineAlter = "online-alter",
         /// `FLUSH TABLES WITH READ LOCK`, for 25 s: no client writes until the primary is replaced.
         ReadLock = "read-lock",
@@ -55,37 +55,37 @@ words!(
         PreparedXa = "prepared-xa",
         /// Every connection that the server allows is taken.
         NoConnections = "no-connections",
-        /// The sidecar stands still: the server's guard is all that can fence it.
+        /// The sidecar is frozen, so only the guard can fence the server.
         NoSidecar = "no-sidecar",
-        /// A script of an administrator opens the server as soon as a planned failover has fenced it.
+        /// An administrator's script makes the server writable as soon as a planned failover has fenced it.
         OpenedByHand = "opened-by-hand",
-        /// The sidecars' authority and certificates have just been replaced.
+        /// The sidecars' CA and certificates have just been replaced.
         NewCertificates = "new-certificates",
     }
 );
 
 words!(
-    /// A kind of run, in each of whose phases the matrix plays a fault.
+    /// A kind of failover. The matrix injects a fault in each of its phases.
     RunKind {
         /// A planned failover.
         #[default]
         Planned = "planned-failover",
-        /// An emergency.
+        /// An emergency failover.
         Emergency = "emergency",
     }
 );
 
 words!(
-    /// The way in which something is broken.
+    /// A variant of a fault.
     Shape {
-        /// As the object says: packets vanish, processes end.
+        /// As the object specifies: packets are dropped, processes are killed.
         #[default]
         AsWritten = "as-written",
-        /// A partition refuses connections and ends those that are there.
+        /// A partition refuses new connections and resets established ones.
         Reset = "reset",
-        /// The pods do not reach the target and are reached.
+        /// The pods cannot reach the target, but the target can reach them.
         OneWayTo = "one-way-to",
-        /// The target does not reach the pods and is reached.
+        /// The target cannot reach the pods, but they can reach the target.
         OneWayFrom = "one-way-from",
         /// As `OneWayTo`, and connections are refused.
         ResetTo = "reset-to",
@@ -93,28 +93,28 @@ words!(
         ResetFrom = "reset-from",
         /// Pods are killed, and started again at once.
         Killed = "killed",
-        /// Pods or containers are killed, and stay away for a while.
+        /// Pods or containers are killed and stay down for a while.
         Stopped = "stopped",
-        /// Pods or containers stand still and keep their connections.
+        /// Pods or containers are frozen with their connections open.
         Frozen = "frozen",
     }
 );
 
 impl Shape {
-    /// Whether a partition refuses connections, where it would drop their packets.
+    /// Whether a partition refuses connections instead of dropping packets.
     pub(crate) const fn resets(self) -> bool {
         matches!(self, Self::Reset | Self::ResetTo | Self::ResetFrom)
     }
 }
 
-/// Reads words with commas between them.
+/// Parses a comma-separated list.
 pub(super) fn list<T: FromStr<Err = anyhow::Error>>(text: Option<&str>) -> anyhow::Result<Vec<T>> {
     let mut seen = std::collections::BTreeSet::new();
     let words = text.into_iter().flat_map(|text| text.split(',')).map(str::trim);
     let read = |word: &str| {
         anyhow::ensure!(
             seen.insert(word.to_owned()),
-            "{word} stands twice in a list; remove one"
+            "{word} appears twice in a list; remove one"
         );
         word.parse()
     };

@@ -1,4 +1,5 @@
-//! What happens in a scenario: the load begins, the moment comes, things break, and each is healed when its time is over.
+//! The execution of a scenario: start the load, reach the target phase, inject the faults, and remove each when it
+//! expires.
 
 mod moment;
 
@@ -6,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use bloodraven_stack::Asked;
-use bloodraven_types::words::{EmergencyOutcome, Outcome, Phase};
+use bloodraven_types::enums::{EmergencyOutcome, Outcome, Phase};
 use bloodraven_types::{Group, PlannedFailover, RunId};
 use jiff::Timestamp;
 
@@ -19,45 +20,46 @@ use crate::scenario::object::Object;
 use crate::scenario::{During, Scenario};
 use crate::stepper::Stepper;
 
-/// Where the role is when a scenario begins.
+/// The primary site at the start of a scenario.
 pub(crate) const FIRST: &str = CANDIDATES[0];
-/// Where it can go.
+/// The failover target.
 const SECOND: &str = CANDIDATES[1];
-/// How long a read of the group may take, and how long before the end of the faults a client is restarted at the latest.
-const MOMENT: Duration = Duration::from_secs(2);
-/// How long a run or an emergency may take to come to where the fault is to meet it.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// What is said of a run that hangs.
-const DOES_NOT_END: &str = "the planned failover does not end";
-/// Pause between two looks.
-const INTERVAL: Duration = Duration::from_millis(50);
-/// The Event that answers a request while another one is being carried out.
+/// The timeout for a quick check of the group, and the minimum time between a client restart and the end of the faults.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout for a failover to reach the phase in which the fault is injected.
+const PHASE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The failure message for a planned failover that hangs.
+const DOES_NOT_END: &str = "the planned failover did not complete";
+/// The interval between polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The reason of the Event that rejects a request while another is in progress.
 const REJECTED: &str = "PlannedFailoverRejected";
 
-/// A scenario that is being played.
+/// A running scenario.
 pub(crate) struct Scene<'a> {
     group: &'a ComposeGroup<'a>,
     scenario: &'a Scenario,
     clients: &'a Clients,
     observer: &'a Observer,
     broken: Vec<Broken<'a>>,
-    /// A request beside another one, and the Events that refused others before.
+    /// A concurrent second request, and the rejection Events that existed before it.
     second: Option<(Asked, Events)>,
-    /// The latest emergency before the one that the fault is to meet.
+    /// The last emergency failover before the one that the fault targets.
     known: Option<RunId>,
-    /// Keeps the run in its phase until the faults have begun, with the session whose lock gives that phase its work.
+    /// Holds the run in its phase until the faults have started. The session holds a lock that keeps the phase from
+    /// being skipped.
     held: Option<(Stepper, Option<mysql_async::Conn>)>,
-    /// When the last fault has ended.
+    /// When the last fault ended.
     pub(crate) healed: Instant,
-    /// What was broken, and when.
+    /// The intervals in which faults were active.
     pub(crate) windows: Vec<Window>,
     /// How planned failovers ended.
     pub(crate) runs: Vec<String>,
-    /// What the group did not do that it has to.
+    /// Violated expectations.
     pub(crate) failures: Vec<String>,
 }
 
-/// Something that is broken, or is about to be.
+/// A fault that is active or prepared.
 struct Broken<'a> {
     name: String,
     what: Box<dyn Breakage + 'a>,
@@ -65,7 +67,7 @@ struct Broken<'a> {
     until: Instant,
 }
 
-/// When something was broken, and until when.
+/// The interval in which a fault was active.
 #[derive(Clone, Debug, serde::Serialize)]
 pub(crate) struct Window {
     pub(crate) what: String,
@@ -95,9 +97,9 @@ impl<'a> Scene<'a> {
         }
     }
 
-    /// Until the last fault has ended by itself. An error says why nothing is shown.
+    /// Runs until the last fault has expired. An error makes the scenario inconclusive.
     pub(crate) async fn play(&mut self) -> anyhow::Result<()> {
-        // Who is meant is decided now: the role, and its label, may be somewhere else when the fault comes.
+        // Resolve the selectors now: the primary role and its label may have moved by the time a fault starts.
         let pods = self.group.pods().await?;
         let mut objects = Vec::new();
         for object in &self.scenario.objects {
@@ -110,23 +112,23 @@ impl<'a> Scene<'a> {
         let load = Running::start(self.group, FIRST, self.scenario.load).await;
         let mut load = load.with_context(|| format!("the load {}", self.scenario.load))?;
         let Some(mut asked) = self.moment().await? else {
-            // It has failed without any fault.
+            // The group failed before any fault was injected.
             return Ok(());
         };
         let broken = Instant::now();
         let held = self.held.take();
         self.begin(first)?;
         if self.scenario.during == During::BeforeFence {
-            // The status writer has stored the phase, and is mostly held before it tells the fencer.
-            let written = tokio::time::timeout(MOMENT, self.clients.at_work()).await;
-            written.context("the source was fenced before the fault came")??;
+            // The status writer has stored the phase, and is usually paused before it notifies the fencer.
+            let written = tokio::time::timeout(SHORT_TIMEOUT, self.clients.at_work()).await;
+            written.context("the source was fenced before the fault started")??;
         }
         match held {
             Some(held) => drop(held),
             None => self.check_moment(&asked).await?,
         }
         if load.is_over() {
-            bail!("the load {} was over when the fault came", self.scenario.load);
+            bail!("the load {} ended before the fault started", self.scenario.load);
         }
         self.prove()?;
         asked.extend(self.fail_over_under_faults().await?);
@@ -147,12 +149,12 @@ impl<'a> Scene<'a> {
         }
         let first = self.windows.first().map(|window| window.from).unwrap_or_default();
         if self.scenario.during == During::Emergency && self.observer.was_over(self.known, first) {
-            bail!("the emergency was over before anything was broken");
+            bail!("the emergency failover completed before any fault started");
         }
         Ok(())
     }
 
-    /// Waits until the second of two requests is refused, or is carried out after the first.
+    /// Waits until the second of two requests is rejected, or completes after the first.
     async fn answer(&mut self, second: &Asked, before: &Events) -> anyhow::Result<()> {
         let began = Instant::now();
         while self.group.events(REJECTED).await? == *before {
@@ -163,18 +165,18 @@ impl<'a> Scene<'a> {
                 }
                 return Ok(());
             }
-            if began.elapsed() > PATIENCE {
-                let said = format!("the second request is neither carried out nor refused by an Event {REJECTED}");
-                self.failures.push(said);
+            if began.elapsed() > PHASE_TIMEOUT {
+                let message = format!("the second request was neither executed nor rejected with a {REJECTED} Event");
+                self.failures.push(message);
                 return Ok(());
             }
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.runs.push(format!("to {FIRST}: refused"));
         Ok(())
     }
 
-    /// Ends what is still broken, all of it, whatever fails.
+    /// Removes all remaining faults, continuing after errors.
     pub(crate) fn heal_all(&mut self) -> anyhow::Result<()> {
         let heal = |mut broken: Broken<'_>| broken.what.heal().with_context(|| format!("healing {}", broken.name));
         let healed: Vec<_> = self.broken.drain(..).map(heal).collect();
@@ -186,28 +188,29 @@ impl<'a> Scene<'a> {
         healed.into_iter().collect()
     }
 
-    /// How the run that the fault meets has to end. One that would have to succeed has to finish a rollback that it is in.
+    /// Returns the required outcome of the run that the fault hits. A run that is already rolling back must complete
+    /// the rollback instead.
     fn wanted_end(&self) -> Option<Outcome> {
         let rolls_back = self.scenario.during == During::PlannedPhase(Phase::RollingBack);
         let wanted = self.scenario.bounds.runs_end?;
         Some(if rolls_back { Outcome::RolledBack } else { wanted })
     }
 
-    /// Remembers how a run has ended, and compares that with how it had to.
+    /// Records a run's outcome and checks it against `wanted`.
     fn note(&mut self, run: &PlannedFailover, wanted: Option<Outcome>) {
         let outcome = run.result.as_ref().map(|result| result.outcome);
         if let Some(wanted) = wanted.filter(|wanted| outcome != Some(*wanted)) {
-            let said = format!(
-                "a planned failover ended {}, where {wanted} was meant: {}",
-                told(run),
+            let message = format!(
+                "unexpected planned failover outcome ({}), expected {wanted}: {}",
+                describe_run(run),
                 run.message
             );
-            self.failures.push(said);
+            self.failures.push(message);
         }
-        self.runs.push(told(run));
+        self.runs.push(describe_run(run));
     }
 
-    /// Waits until a site was promoted in place of the one whose server was killed: it stays down until then.
+    /// Waits until another site is promoted. The killed primary stays down until then.
     pub(crate) async fn await_promotion(&mut self) {
         if !self.scenario.during.is_emergency() || !self.failures.is_empty() {
             return;
@@ -221,18 +224,20 @@ impl<'a> Scene<'a> {
         let ended = self
             .group
             .object
-            .wait_until("the end of the emergency", limit, has_ended)
+            .wait_until("the end of the emergency failover", limit, has_ended)
             .await;
         match ended.map(|group| later(&group)) {
             Ok(Some(EmergencyOutcome::Promoted)) => {}
             Ok(ended) => self
                 .failures
                 .push(format!("no site was promoted in place of {FIRST}: {ended:?}")),
-            Err(error) => self.failures.push(format!("the emergency does not end: {error}")),
+            Err(error) => self
+                .failures
+                .push(format!("the emergency failover did not complete: {error}")),
         }
     }
 
-    /// Makes ready to break these.
+    /// Prepares the faults of these objects.
     fn prepare<'o>(&self, pods: &Pods, objects: impl Iterator<Item = &'o Object>) -> anyhow::Result<Vec<Broken<'a>>> {
         let prepare = |object: &Object| {
             let lasts = object.lasts_for(self.scenario.shape)?;
@@ -246,7 +251,7 @@ impl<'a> Scene<'a> {
         objects.map(prepare).collect()
     }
 
-    /// Breaks these, one right after the other.
+    /// Injects the faults in quick succession.
     fn begin(&mut self, prepared: Vec<Broken<'a>>) -> anyhow::Result<()> {
         for mut broken in prepared {
             let from = now();
@@ -264,7 +269,7 @@ impl<'a> Scene<'a> {
         Ok(())
     }
 
-    /// Looks whether all that is broken is what it says, side by side: each look waits for what does not come.
+    /// Verifies every active fault. The checks run in parallel because each waits for a timeout.
     fn prove(&mut self) -> anyhow::Result<()> {
         std::thread::scope(|scope| {
             let looks: Vec<_> = self
@@ -273,11 +278,11 @@ impl<'a> Scene<'a> {
                 .map(|Broken { name, what, .. }| scope.spawn(|| what.prove().with_context(|| name.clone())))
                 .collect();
             let mut ends = looks.into_iter().map(std::thread::ScopedJoinHandle::join);
-            ends.try_for_each(|look| look.unwrap_or_else(|_| bail!("a look panicked")))
+            ends.try_for_each(|look| look.unwrap_or_else(|_| bail!("a fault verification panicked")))
         })
     }
 
-    /// Breaks the later things when they are due, and heals each when its time is over.
+    /// Injects the delayed faults when they are due, and removes each fault when it expires.
     async fn last(
         &mut self,
         pods: &Pods,
@@ -288,23 +293,24 @@ impl<'a> Scene<'a> {
             let due: Vec<_> = later.extract_if(.., |(after, _)| *after <= began.elapsed()).collect();
             if !due.is_empty() {
                 if self.group.project.is_upgraded() {
-                    // As the manual says: a site that is still starting may be the one whose acknowledgement is needed.
+                    // Wait as the manual advises: a site that is still starting may be the one whose acknowledgement is
+                    // needed.
                     self.group.ready().await?;
                 }
                 let prepared = self.prepare(pods, due.iter().map(|(_, object)| *object))?;
                 self.begin(prepared)?;
                 self.prove()?;
             }
-            // As a deployment does, whose new pod finds the new primary while others still hold the old one.
+            // Simulate a deployment whose new pod connects to the new primary while other pods still use the old one.
             let ends = self.broken.iter().map(|broken| broken.until).max();
-            let is_last_chance = later.is_empty() && ends.is_none_or(|end| end < Instant::now() + MOMENT);
+            let is_last_chance = later.is_empty() && ends.is_none_or(|end| end < Instant::now() + SHORT_TIMEOUT);
             if !restarted && (is_last_chance || self.observer.primary().is_some_and(|site| site != FIRST)) {
                 restarted = true;
                 self.observer.add("restarted: a client");
                 self.clients.restart_one();
             }
             self.heal_due()?;
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -314,7 +320,7 @@ impl<'a> Scene<'a> {
             if let Some(broken) = self.broken.get_mut(index) {
                 broken.what.heal().with_context(|| format!("healing {}", broken.name))?;
             }
-            // What could not be healed stays, to be tried again in the end.
+            // A fault that could not be removed stays in the list and is retried at the end.
             let healed = self.broken.remove(index);
             self.healed = Instant::now();
             self.observer.add(format!("healed: {}", healed.name));
@@ -325,7 +331,7 @@ impl<'a> Scene<'a> {
     }
 }
 
-fn told(run: &PlannedFailover) -> String {
+fn describe_run(run: &PlannedFailover) -> String {
     let outcome = run.result.as_ref().map(|result| result.outcome.to_string());
     format!(
         "to {}: {}",

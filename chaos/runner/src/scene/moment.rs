@@ -1,20 +1,21 @@
-//! Brings the group to the moment at which the faults of a scenario are to begin, and checks that they have met it.
+//! Brings the group to the phase in which a scenario's faults must start, and checks that the faults hit that phase.
 
 use anyhow::bail;
 use bloodraven_stack::Asked;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
-use bloodraven_types::words::{EmergencyPhase, Outcome, Phase};
+use bloodraven_types::enums::{EmergencyPhase, Outcome, Phase};
 use bloodraven_types::{Group, PlannedFailover, RunId};
 use mysql_async::prelude::Queryable as _;
 
-use super::{DOES_NOT_END, FIRST, MOMENT, PATIENCE, REJECTED, SECOND, Scene, told};
+use super::{DOES_NOT_END, FIRST, PHASE_TIMEOUT, REJECTED, SECOND, SHORT_TIMEOUT, Scene, describe_run};
 use crate::clients::{DATABASE, TABLE};
 use crate::playground::docker;
 use crate::scenario::During;
 use crate::stepper::Stepper;
 
 impl Scene<'_> {
-    /// Brings the group to where the fault is to meet it; none when it does not come there, although nothing is broken yet.
+    /// Brings the group to the target phase. Returns `None` if the group fails to get there although no fault is active
+    /// yet.
     pub(super) async fn moment(&mut self) -> anyhow::Result<Option<Vec<Asked>>> {
         match self.scenario.during {
             During::Rest | During::BeforePlannedFailover | During::FailoverAfterwards | During::Failovers(_) => {
@@ -32,7 +33,7 @@ impl Scene<'_> {
                     return Ok(None);
                 }
                 let before = self.group.events(REJECTED).await?;
-                // The opposite of what is being done.
+                // Request the opposite of the running failover.
                 self.second = Some((self.ask(FIRST).await?, before));
                 Ok(Some(vec![first]))
             }
@@ -44,10 +45,10 @@ impl Scene<'_> {
         }
     }
 
-    /// Asks for the planned failovers that begin when the faults are there. Gives the one that is still under way.
+    /// Requests the planned failovers that start after the faults. Returns the one that is still running, if any.
     pub(super) async fn fail_over_under_faults(&mut self) -> anyhow::Result<Option<Asked>> {
         if self.scenario.during == During::BeforePlannedFailover {
-            // Its end may need the end of the faults, so the caller waits for it after that.
+            // The run may be unable to complete until the faults end, so the caller waits for it afterwards.
             return self.ask(SECOND).await.map(Some);
         }
         let targets = [SECOND, FIRST].into_iter().cycle();
@@ -63,18 +64,18 @@ impl Scene<'_> {
         Ok(None)
     }
 
-    /// Waits until the group is so. Nothing is broken yet, so that it has no excuse for not coming there.
-    async fn reaches(&mut self, what: &str, is_so: impl FnMut(&Group) -> bool) -> Option<Group> {
-        match self.group.object.wait_until(what, PATIENCE, is_so).await {
+    /// Waits until the group meets a condition. No fault is active yet, so a timeout is a failure.
+    async fn reaches(&mut self, what: &str, condition: impl FnMut(&Group) -> bool) -> Option<Group> {
+        match self.group.object.wait_until(what, PHASE_TIMEOUT, condition).await {
             Ok(group) => Some(group),
             Err(error) => {
-                self.failures.push(format!("before anything was broken: {error}"));
+                self.failures.push(format!("before any fault started: {error}"));
                 None
             }
         }
     }
 
-    /// Kills the primary's server, and gives the latest emergency before that.
+    /// Kills the primary's server, and returns the ID of the previous emergency failover.
     async fn kill_primary(&mut self) -> anyhow::Result<Option<RunId>> {
         self.known = self.group.emergency().await?;
         self.observer.add(format!("killed: mysqld of {FIRST}"));
@@ -82,7 +83,7 @@ impl Scene<'_> {
         Ok(self.known)
     }
 
-    /// Asks for a planned failover, and holds it in this phase.
+    /// Requests a planned failover and holds it in `phase`.
     async fn hold_run(&mut self, phase: Phase) -> anyhow::Result<Option<Vec<Asked>>> {
         let stepper = Stepper::stop(self.group.project)?;
         let asked = self.ask(SECOND).await?;
@@ -92,7 +93,7 @@ impl Scene<'_> {
             if self.steps(&stepper, is_fenced).await?.is_none() {
                 return Ok(None);
             }
-            // The gate refuses a source without its fence. `read_only` stays, so that no client writes.
+            // The gate rejects a source that is not fenced. `read_only` stays on, so that no client can write.
             let mut root = self.group.root(FIRST).await?;
             root.query_drop("SET GLOBAL super_read_only = OFF").await?;
         }
@@ -111,9 +112,9 @@ impl Scene<'_> {
         Ok(Some(vec![asked]))
     }
 
-    /// Causes an emergency, and holds it in this phase.
+    /// Triggers an emergency failover and holds it in `phase`.
     async fn hold_emergency(&mut self, phase: EmergencyPhase) -> anyhow::Result<Option<Vec<Asked>>> {
-        // An emergency leaves out a phase that has nothing to do.
+        // An emergency failover skips a phase that has nothing to do.
         let mut target = self.group.root(SECOND).await?;
         if phase == EmergencyPhase::DrainingRelay {
             target
@@ -122,7 +123,7 @@ impl Scene<'_> {
             self.clients.at_work().await?;
         }
         if phase == EmergencyPhase::WaitingForLease {
-            // It would give the lease back.
+            // A running sidecar would release the lease.
             docker(["kill", &self.group.project.container(&format!("sidecar-{FIRST}"))?])?;
         }
         let stepper = Stepper::stop(self.group.project)?;
@@ -134,25 +135,25 @@ impl Scene<'_> {
             return Ok(None);
         };
         if found != phase {
-            bail!("the emergency was held in {found}, after {phase}");
+            bail!("the emergency failover was held in {found}, after {phase}");
         }
         self.held = Some((stepper, Some(target)));
         Ok(Some(Vec::new()))
     }
 
-    /// As [`Self::reaches`], with a status writer that works in slices.
-    async fn steps(&mut self, stepper: &Stepper, is_so: impl Fn(&Group) -> bool) -> anyhow::Result<Option<Group>> {
-        let group = stepper.until(&self.group.object, PATIENCE, is_so).await?;
+    /// Like [`Self::reaches`], but runs the status writer in short time slices.
+    async fn steps(&mut self, stepper: &Stepper, condition: impl Fn(&Group) -> bool) -> anyhow::Result<Option<Group>> {
+        let group = stepper.until(&self.group.object, PHASE_TIMEOUT, condition).await?;
         if group.is_none() {
             let during = self.scenario.during;
             self.failures.push(format!(
-                "before anything was broken: no run reaches {during} within {PATIENCE:?}"
+                "before any fault started: no run reached {during} within {PHASE_TIMEOUT:?}"
             ));
         }
         Ok(group)
     }
 
-    /// Two administrators ask for the same, neither of whom has seen a run begin.
+    /// Sends two identical requests at once, as two administrators might before either sees a run start.
     async fn ask_twice(&self, to: &str) -> anyhow::Result<Asked> {
         self.observer
             .add(format!("asked twice at once: planned failover to {to}"));
@@ -173,11 +174,11 @@ impl Scene<'_> {
         self.group.ask(to).await
     }
 
-    /// An error when the run had succeeded before anything was broken. One that had failed by then has no excuse; one that has failed since may
-    /// have done so for the fault, and is judged by its end.
+    /// Fails if the run succeeded before any fault started. A run that failed before then is recorded as a failure. A
+    /// run that failed later may have been affected by the fault, and is evaluated by its outcome.
     pub(super) async fn check_moment(&mut self, asked: &[Asked]) -> anyhow::Result<()> {
-        // An API server that is broken itself cannot say it.
-        let Ok(Ok(group)) = tokio::time::timeout(MOMENT, self.group.object.read()).await else {
+        // The API server may itself be the target of the fault.
+        let Ok(Ok(group)) = tokio::time::timeout(SHORT_TIMEOUT, self.group.object.read()).await else {
             return Ok(());
         };
         let runs = || asked.iter().filter_map(|asked| asked.run(&group));
@@ -191,12 +192,15 @@ impl Scene<'_> {
         }
         let over = runs().find(|run| run.phase == Phase::Succeeded);
         over.map_or(Ok(()), |run| {
-            bail!("the planned failover was over before: {}", told(run))
+            bail!(
+                "the planned failover completed before the fault started: {}",
+                describe_run(run)
+            )
         })
     }
 }
 
-/// The phase of an emergency after that one.
+/// Returns the phase of the emergency failover that followed `before`, if any.
 fn emergency_phase(group: &Group, before: Option<RunId>) -> Option<EmergencyPhase> {
     let run = group.status.emergency.as_ref()?;
     (Some(run.run_id) != before).then_some(run.phase)
@@ -204,8 +208,8 @@ fn emergency_phase(group: &Group, before: Option<RunId>) -> Option<EmergencyPhas
 
 fn without_fault(run: &PlannedFailover) -> String {
     format!(
-        "a planned failover went wrong before anything was broken: {}: {}",
-        told(run),
+        "a planned failover failed before any fault started: {}: {}",
+        describe_run(run),
         run.message
     )
 }

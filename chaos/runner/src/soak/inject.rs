@@ -17,7 +17,7 @@ const IDLE_SESSIONS: usize = 100;
 /// The controllers restart a stopped replication thread, possibly before the statement for which it was stopped.
 const RECONFIGURE_ATTEMPTS: usize = 3;
 
-/// What ends a step.
+/// The action that undoes a step.
 pub(super) enum Undo {
     Nothing,
     Links(LinkHandle),

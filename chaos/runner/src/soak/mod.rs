@@ -21,8 +21,8 @@ mod workload;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use bloodraven_xtask::Workspace;
-use bloodraven_xtask::cli::Soak;
+use bloodraven_tasks::Workspace;
+use bloodraven_tasks::cli::Soak;
 use tokio::signal::unix::{SignalKind, signal};
 
 use plan::Plan;

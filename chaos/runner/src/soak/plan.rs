@@ -5,7 +5,7 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use bloodraven_stack::Program;
-use bloodraven_types::words::Durability;
+use bloodraven_types::enums::Durability;
 
 use super::random::Random;
 use super::step::Role::{Candidate, DisasterRecovery, Primary};
@@ -153,7 +153,7 @@ fn complication(random: &mut Random, after_reset: bool) -> Step {
     random.pick(choices)
 }
 
-/// Steps that provoke a failover. A server is never frozen while its sidecar is out too: the README exempts a frozen host from the
+/// Steps that provoke a failover. A server is never frozen while its sidecar is out too: the manual exempts a frozen host from the
 /// promise of a single writer.
 fn trigger(random: &mut Random) -> Vec<Step> {
     let primary = |action: Action| action.at(Primary);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use bloodraven_stack::lab::SiteRole;
 use bloodraven_stack::{Stack, StackOptions};
-use bloodraven_types::words::Durability;
+use bloodraven_types::enums::Durability;
 use kube::ResourceExt;
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams};
 use mysql_async::prelude::{FromRow, Queryable};

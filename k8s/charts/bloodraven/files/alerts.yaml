@@ -1,5 +1,5 @@
-# The alerts, as Prometheus reads them. Played by tests/alerts.yaml.
-# Standbys still tell what they saw when they led: only the topology manager that leads counts.
+# Prometheus alerting rules. Tested by tests/alerts.yaml.
+# Standby pods keep exporting the values from when they were leader, so the rules use only the current leader's metrics.
 groups:
   - name: bloodraven
     rules:
@@ -9,7 +9,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: '{{ $labels.namespace }}/{{ $labels.group }} takes no writes for {{ $value | humanizeDuration }}'
+          summary: '{{ $labels.namespace }}/{{ $labels.group }} has had no writable site for {{ $value | humanizeDuration }}'
           runbook_url: k8s/runbook.md#mysqlgroupwithoutwriter
       - alert: MysqlGroupWithTwoWriters
         expr: |-
@@ -18,10 +18,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: '{{ $value }} sites of {{ $labels.namespace }}/{{ $labels.group }} take writes'
+          summary: '{{ $value }} sites of {{ $labels.namespace }}/{{ $labels.group }} are writable (split brain)'
           runbook_url: k8s/runbook.md#mysqlgroupwithtwowriters
       - alert: MysqlFailoverNeedsHuman
-        # A counter that was not there before counts from 0.
+        # Treat a counter that did not exist 15 minutes ago as 0.
         expr: |-
           bloodraven_planned_failovers_total{result=~"source-left-fenced|promoted-unconfirmed|manual-recovery-required"}
             - (bloodraven_planned_failovers_total{result=~"source-left-fenced|promoted-unconfirmed|manual-recovery-required"} offset 15m or bloodraven_planned_failovers_total{result=~"source-left-fenced|promoted-unconfirmed|manual-recovery-required"} * 0) > 0
@@ -36,27 +36,27 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'Nothing fails over in {{ $labels.namespace }}/{{ $labels.group }} until an administrator has put its sites in order'
+          summary: 'Failover is on hold for {{ $labels.namespace }}/{{ $labels.group }} until an administrator repairs its sites'
           runbook_url: k8s/runbook.md#mysqlautomationheld
       - alert: MysqlFailoverStuck
-        # Without the instance: a topology manager that takes over goes on with the same run.
+        # Aggregate away `instance`: a new topology manager leader continues the same run.
         expr: |-
           max by (namespace, group, kind) ((bloodraven_run_in_flight == 1) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1))
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: 'A run ({{ $labels.kind }}) of {{ $labels.namespace }}/{{ $labels.group }} does not end'
+          summary: 'A run ({{ $labels.kind }}) of {{ $labels.namespace }}/{{ $labels.group }} has been in progress for over 15 minutes'
           runbook_url: k8s/runbook.md#mysqlfailoverstuck
       - alert: MysqlFailedOver
-        # A counter that was not there before counts from 0.
+        # Treat a counter that did not exist 15 minutes ago as 0.
         expr: |-
           bloodraven_failovers_total
             - (bloodraven_failovers_total offset 15m or bloodraven_failovers_total * 0) > 0
         labels:
           severity: warning
         annotations:
-          summary: 'A primary was lost, and {{ $labels.target_site }} has taken its role'
+          summary: 'The primary failed and {{ $labels.target_site }} was promoted'
           runbook_url: k8s/runbook.md#mysqlfailedover
       - alert: MysqlSiteUnreachable
         expr: |-
@@ -65,7 +65,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} does not answer'
+          summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} is unreachable'
           runbook_url: k8s/runbook.md#mysqlsiteunreachable
       - alert: MysqlReplicaLags
         # SOURCE_DELAY is intended, so it does not count.
@@ -79,7 +79,8 @@ groups:
           summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} is {{ $value | humanizeDuration }} behind'
           runbook_url: k8s/runbook.md#mysqlreplicalags
       - alert: MysqlReplicaStopped
-        # A replica without a lag does not replicate. Sites that cannot follow have alerts of their own, and one that gets a copy is not to follow.
+        # Negative lag means that replication is stopped. Sites that diverged or need a reclone have their own alerts,
+        # and a site being cloned is not expected to replicate.
         expr: |-
           (bloodraven_replication_lag_seconds < 0)
             and on (job, instance, namespace, group, site) (bloodraven_site_state{state="read-only"} == 1)
@@ -91,7 +92,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} does not replicate'
+          summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} is not replicating'
           runbook_url: k8s/runbook.md#mysqlreplicastopped
       - alert: MysqlSiteNeedsReclone
         expr: |-
@@ -100,7 +101,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} cannot follow the primary without a copy of its data'
+          summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} must be recloned before it can replicate from the primary'
           runbook_url: k8s/runbook.md#mysqlsiteneedsreclone
       - alert: MysqlSiteHasParted
         expr: |-
@@ -109,7 +110,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} holds {{ $value }} transactions that the primary does not have'
+          summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} has diverged, with {{ $value }} errant transactions that the primary does not have'
           runbook_url: k8s/runbook.md#mysqlsitehasparted
       - alert: MysqlSiteUnfit
         expr: |-
@@ -118,7 +119,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'A setting or the data of {{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} makes it unsafe to promote'
+          summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} is unsafe to promote because of its settings or data'
           runbook_url: k8s/runbook.md#mysqlsiteunfit
       - alert: MysqlSidecarNotReady
         expr: |-
@@ -136,7 +137,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The primary beside sidecar {{ $labels.instance }} has no news of its write lease for {{ $value | humanizeDuration }}'
+          summary: 'The write lease of the primary with sidecar {{ $labels.instance }} has not been confirmed for {{ $value | humanizeDuration }}'
           runbook_url: k8s/runbook.md#mysqlwriteleasewithoutnews
       - alert: CacheWithoutMaster
         expr: |-
@@ -157,7 +158,7 @@ groups:
           summary: 'The cache of {{ $labels.namespace }}/{{ $labels.group }} may not survive a failover'
           runbook_url: k8s/runbook.md#cachenotready
       - alert: CacheSessionsLost
-        # A counter that was not there before counts from 0.
+        # Treat a counter that did not exist 15 minutes ago as 0.
         expr: |-
           bloodraven_dragonfly_session_losses_total
             - (bloodraven_dragonfly_session_losses_total offset 15m or bloodraven_dragonfly_session_losses_total * 0) > 0
@@ -172,10 +173,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'A certificate of sidecars or controllers ends in {{ $value }} days'
+          summary: 'A sidecar or controller certificate expires in {{ $value }} days'
           runbook_url: k8s/runbook.md#bloodravencertificateends
       - alert: BloodravenWithoutLeader
-        # Pods that are gone say nothing: a program counts for as long as it was seen within the last hours.
+        # Deleted pods export no metrics, so expect a leader for every controller seen in the last 6 hours.
         expr: |-
           group by (job, namespace, binary) (last_over_time(bloodraven_leader[6h]))
             unless on (job, namespace, binary) (bloodraven_leader == 1)
@@ -183,5 +184,5 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'No replica of {{ $labels.binary }} acts'
+          summary: 'The {{ $labels.binary }} controller has no leader'
           runbook_url: k8s/runbook.md#bloodravenwithoutleader

@@ -1,4 +1,4 @@
-{{/* The release's name, with the chart's in it. */}}
+{{/* The release name, with the chart name appended unless it is already included. */}}
 {{- define "bloodraven.fullname" -}}
 {{- if contains .Chart.Name .Release.Name -}}
 {{- .Release.Name | trunc 40 | trimSuffix "-" -}}
@@ -23,15 +23,15 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- .Values.groupsNamespace | default .Release.Namespace -}}
 {{- end -}}
 
-{{/* Where a group's spec may lead the programs, as a list of TOML. */}}
+{{/* The hosts in a group's spec that the controllers may connect to, as a TOML array. */}}
 {{- define "bloodraven.allowedHosts" -}}
 {{- $below := .Values.allNamespaces | ternary "" (printf "%s." (include "bloodraven.groupsNamespace" .)) -}}
 {{- $own := .Values.mysql.allowedHosts | default (list (printf "*.%ssvc" $below) (printf "*.%ssvc.cluster.local" $below)) -}}
-{{- /* A release whose values are reused may be older than some of them. */ -}}
+{{- /* With --reuse-values, an older release may lack newer values. */ -}}
 {{- concat $own (.Values.mysql.moreAllowedHosts | default list) | uniq | toJson -}}
 {{- end -}}
 
-{{/* An image by digest, else by tag: a dict of `image` and `tag`, its default. */}}
+{{/* An image reference, by digest if set, otherwise by tag. Takes a dict of `image` and the default `tag`. */}}
 {{- define "bloodraven.image" -}}
 {{- if .image.digest -}}
 {{- printf "%s@%s" .image.repository .image.digest -}}
@@ -40,7 +40,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- end -}}
 {{- end -}}
 
-{{/* A text, a number or a boolean as programs read it. Helm has every number of a values file as a float, and would print 1e+06. */}}
+{{/* Formats a string, number or boolean. Helm parses all numbers as floats and would otherwise print 1e+06. */}}
 {{- define "bloodraven.scalar" -}}
 {{- if and (kindIs "float64" .) (eq (floor .) .) -}}
 {{- printf "%.0f" . -}}
@@ -49,7 +49,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- end -}}
 {{- end -}}
 
-{{/* What each program uses beside the API server and the bus. */}}
+{{/* Each controller's dependencies other than the API server and the bus. */}}
 {{- define "bloodraven.programs" -}}
 admission: {}
 status-writer: {}
@@ -62,9 +62,9 @@ publisher: {}
 {{- end -}}
 
 {{/*
-How followers check a source that they are pointed at: a dict of `root` and the program's `name`. Without a word of it they check as the programs
-do, by the authority's path that the programs have; the servers of the chart mysql-group have that file too. The chart cannot know where other servers
-have theirs.
+How replicas verify their source. Takes a dict of `root` and the controller's `name`. By default replicas use
+the controllers' TLS mode and CA path; the mysql-group chart's servers have the CA at that path too. The chart
+cannot know the path on other servers.
 */}}
 {{- define "bloodraven.replicationTls" -}}
 {{- $tls := .root.Values.mysql.replicationTls | default dict -}}
@@ -94,7 +94,7 @@ have theirs.
 {{- include "bloodraven.fullname" . }}-nats
 {{- end -}}
 
-{{/* The Secret with the bus's password; empty when the bus asks for none. */}}
+{{/* The Secret with the bus passwords. Empty if the bus needs no authentication. */}}
 {{- define "bloodraven.busSecret" -}}
 {{- if .Values.nats.enabled -}}
 {{- .Values.nats.existingSecret | default (include "bloodraven.natsName" .) -}}
@@ -103,18 +103,18 @@ have theirs.
 {{- end -}}
 {{- end -}}
 
-{{/* The login of all programs at the bus; empty when each has its own there, by its name, or needs none. */}}
+{{/* The bus user shared by all controllers. Empty if each controller has its own user or none is needed. */}}
 {{- define "bloodraven.sharedBusUser" -}}
 {{- if not .Values.nats.enabled }}{{ .Values.bus.user }}{{ end -}}
 {{- end -}}
 
-{{/* A size of storage in bytes. Kubernetes writes 1024Mi as 1Gi. */}}
+{{/* A storage size in bytes, for comparison: Kubernetes normalizes 1024Mi to 1Gi. */}}
 {{- define "bloodraven.bytes" -}}
 {{- $units := dict "" 1 "k" 1e3 "K" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "Pi" 1125899906842624 -}}
 {{- round (mulf (regexFind "^[0-9.]+" .) (get $units (regexFind "[A-Za-z]*$" .))) 0 | printf "%.0f" -}}
 {{- end -}}
 
-{{/* Refuses other volumes than the NATS servers have, which Kubernetes would refuse halfway. */}}
+{{/* Rejects changes to the NATS volumes, which Kubernetes would reject partway through the upgrade. */}}
 {{- define "bloodraven.checkStorage" -}}
 {{- $name := include "bloodraven.natsName" . -}}
 {{- $storage := .Values.nats.storage -}}
@@ -126,52 +126,52 @@ have theirs.
 {{- if or (ne (include "bloodraven.bytes" $size) (include "bloodraven.bytes" $storage.size)) (ne $class $storage.className) }}{{ $isOther = true }}{{ end -}}
 {{- end -}}
 {{- if $isOther -}}
-{{- fail (printf "nats.storage: Kubernetes does not change the volumes of StatefulSet %s. Delete it first, and the upgrade makes it anew: kubectl -n %s delete statefulset %s" $name .Release.Namespace $name) -}}
+{{- fail (printf "nats.storage: the volumes of StatefulSet %s are immutable. Delete it first, and the upgrade will recreate it: kubectl -n %s delete statefulset %s" $name .Release.Namespace $name) -}}
 {{- end -}}
 {{- end -}}
 
-{{/* Refuses what cannot work, with what to do about it. */}}
+{{/* Rejects invalid combinations of values and says how to fix them. */}}
 {{- define "bloodraven.check" -}}
 {{- if and (not .Values.nats.enabled) (not .Values.bus.urls) -}}
-{{- fail "no message bus: set nats.enabled=true, or name your servers in bus.urls" -}}
+{{- fail "no message bus: set nats.enabled=true, or list your servers in bus.urls" -}}
 {{- end -}}
 {{- if and .Values.nats.enabled .Values.bus.urls -}}
-{{- fail "two message buses: bus.urls is for nats.enabled=false" -}}
+{{- fail "two message buses: set nats.enabled=false to use bus.urls" -}}
 {{- end -}}
 {{- if and .Values.bus.user (not .Values.bus.existingSecret) -}}
-{{- fail "bus.user needs its password: name a Secret with the key `password` in bus.existingSecret" -}}
+{{- fail "bus.user needs a password: set bus.existingSecret to a Secret with the key `password`" -}}
 {{- end -}}
 {{- $tls := .Values.mysql.tls -}}
 {{- if and $tls.clientSecret (eq $tls.mode "disabled") -}}
-{{- fail "mysql.tls.clientSecret: certificates are shown on encrypted connections alone; set mysql.tls.mode=required or more" -}}
+{{- fail "mysql.tls.clientSecret: a client certificate requires TLS; set mysql.tls.mode=required or stricter" -}}
 {{- end -}}
 {{- $replicas := .Values.mysql.replicationTls | default dict -}}
 {{- $mode := $replicas.mode | default $tls.mode -}}
 {{- if and $replicas.caFile (not (hasPrefix "verify-" $mode)) -}}
-{{- fail "mysql.replicationTls.caFile is given, but nothing is checked by it: set mysql.replicationTls.mode=verify-identity" -}}
+{{- fail "mysql.replicationTls.caFile is set, but this mode does not verify certificates: set mysql.replicationTls.mode=verify-identity" -}}
 {{- end -}}
 {{- if and (hasPrefix "verify-" ($replicas.mode | default "")) (not $replicas.caFile) (or $tls.caSecret (not (hasPrefix "verify-" $tls.mode))) -}}
-{{- fail (printf "mysql.replicationTls.mode=%s needs mysql.replicationTls.caFile, the authority's path on the hosts of the MySQL servers" $replicas.mode) -}}
+{{- fail (printf "mysql.replicationTls.mode=%s needs mysql.replicationTls.caFile, the path of the CA certificate on the MySQL hosts" $replicas.mode) -}}
 {{- end -}}
 {{- if ne (empty $replicas.certFile) (empty $replicas.keyFile) -}}
-{{- fail "mysql.replicationTls: certFile and keyFile go together" -}}
+{{- fail "mysql.replicationTls: certFile and keyFile must be set together" -}}
 {{- end -}}
 {{- if and .Values.allNamespaces .Values.groupsNamespace -}}
-{{- fail "allNamespaces looks after every namespace: leave groupsNamespace empty" -}}
+{{- fail "allNamespaces manages all namespaces: leave groupsNamespace empty" -}}
 {{- end -}}
 {{- $settings := dict "settings" .Values.settings -}}
 {{- range $name, $own := .Values.programs }}{{ $_ := set $settings (printf "programs.%s.settings" $name) (($own | default dict).settings | default dict) }}{{ end -}}
 {{- range $place, $keys := $settings -}}
 {{- range $key, $_ := $keys -}}
 {{- if hasSuffix "password" $key -}}
-{{- fail (printf "%s.%s: every user who may see pods would read it there. Name a Secret in mysql.existingSecret or bus.existingSecret" $place $key) -}}
+{{- fail (printf "%s.%s: this password would be visible to anyone who can read pods. Use a Secret instead: mysql.existingSecret or bus.existingSecret" $place $key) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
 {{- $known := include "bloodraven.programs" . | fromYaml -}}
 {{- range $name, $_ := .Values.programs -}}
 {{- if not (hasKey $known $name) -}}
-{{- fail (printf "programs.%s: there is no such program; there are: %s" $name (keys $known | sortAlpha | join ", ")) -}}
+{{- fail (printf "programs.%s: unknown controller; valid names are: %s" $name (keys $known | sortAlpha | join ", ")) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

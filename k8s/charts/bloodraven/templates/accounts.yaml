@@ -1,4 +1,7 @@
-{{- /* Passwords are made once. `helm template` cannot look them up and makes others each time: name an existing Secret there. */ -}}
+{{- /*
+Passwords are generated once. `helm template` cannot look them up and generates new ones on every render, so
+use an existing Secret with it.
+*/ -}}
 {{- if not .Values.mysql.existingSecret }}
 {{- $name := include "bloodraven.mysqlSecret" . }}
 {{- $found := lookup "v1" "Secret" .Release.Namespace $name }}
@@ -9,7 +12,7 @@ metadata:
   name: {{ $name | quote }}
   labels: {{- include "bloodraven.labels" . | nindent 4 }}
   annotations:
-    # The servers still have these passwords when the release is gone.
+    # The servers still use these passwords after the release is uninstalled.
     helm.sh/resource-policy: keep
 data:
   {{- range $key := list "password" "replication-password" }}

@@ -1,6 +1,4 @@
-{{- /*
-Two authorities: one by which sidecars and controllers know each other, one of the MySQL servers' certificates.
-*/ -}}
+{{- /* Two CAs: one for mutual TLS between sidecars and controllers, one for the MySQL server certificates. */ -}}
 {{- $fullname := include "bloodraven.fullname" . -}}
 {{- $labels := include "bloodraven.labels" . -}}
 {{- $authorities := list -}}
@@ -18,7 +16,10 @@ spec:
   selfSigned: {}
 {{- end }}
 {{- range $authorities }}
-{{- /* One that Helm has made stays: cert-manager would replace its key, and no program would trust the servers' certificates any more. */}}
+{{- /*
+Keep a CA that Helm created: cert-manager would replace its key, and the controllers would no longer trust the
+server certificates.
+*/}}
 {{- $found := lookup "v1" "Secret" $.Release.Namespace (printf "%s-%s" $fullname .) }}
 {{- if or (not $found) (dig "metadata" "annotations" "cert-manager.io/certificate-name" "" $found) }}
 ---
@@ -35,13 +36,13 @@ spec:
   privateKey:
     algorithm: ECDSA
     size: 256
-    # What it has signed stays valid when it is renewed.
+    # Keep the key on renewal, so that certificates signed by this CA stay valid.
     rotationPolicy: Never
   issuerRef:
     name: "{{ $fullname }}-self-signed"
 {{- end }}
 ---
-# Signs the certificates of the chart mysql-group.
+# Signs the mysql-group chart's certificates.
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
@@ -89,7 +90,7 @@ metadata:
   name: {{ $name | quote }}
   labels: {{- $labels | nindent 4 }}
   annotations:
-    # Groups have certificates of this authority.
+    # Existing groups use certificates signed by this CA.
     helm.sh/resource-policy: keep
 data:
   tls.crt: {{ $authority.Cert | b64enc | quote }}

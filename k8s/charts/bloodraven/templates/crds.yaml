@@ -1,4 +1,4 @@
-{{- /* A definition that this release has not made is left alone: Helm would refuse the whole release. */ -}}
+{{- /* Skip a CRD that this release does not own, or Helm would reject the whole release. */ -}}
 {{- $files := list -}}
 {{- if .Values.crds.install }}{{ $files = append $files "mysqlfailovergroups.shipstream.io" }}{{ end -}}
 {{- if .Values.crds.dnsEndpoint }}{{ $files = append $files "dnsendpoints.externaldns.k8s.io" }}{{ end -}}

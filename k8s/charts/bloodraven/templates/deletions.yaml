@@ -1,9 +1,10 @@
 {{- /*
-What follows is said to a user who deletes a group or the definition of all groups. It only warns: no program has to answer, and nothing is ever kept
-from being deleted. These objects belong to no namespace, so they come with the definition. API servers before 1.30 do not know them.
+Warns a user who deletes a group or the CRD. The policies only warn: they need no running controller and never
+block a deletion. They are cluster-scoped, so they are installed with the CRD. They require Kubernetes 1.30 or
+later.
 */ -}}
 {{- $name := "mysqlfailovergroups.shipstream.io" -}}
-{{- /* Who may not read the definition leaves it to others, and `lookup` would fail. */ -}}
+{{- /* Users who may not read the CRD disable crds.install, and `lookup` would fail for them. */ -}}
 {{- $found := dict -}}
 {{- if .Values.crds.install -}}
 {{- $found = lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $name -}}
@@ -41,16 +42,16 @@ spec:
   validations:
     - expression: "false"
       {{- if eq $what "group" }}
-      message: nothing fails over for a deleted group, and its writes stop once the primary's server or sidecar restarts
+      message: a deleted group no longer fails over, and its writes stop once the primary's server or sidecar restarts
       messageExpression: >-
-        'nothing fails over for ' + oldObject.metadata.name + ' any more, and its writes stop once the server or the sidecar of its primary restarts'
+        'group ' + oldObject.metadata.name + ' will no longer fail over, and its writes stop once the server or the sidecar of its primary restarts'
         + (has(oldObject.spec.dns) && !has(oldObject.spec.dns.rfc2136) ? '; external-dns removes ' + oldObject.spec.dns.hostname : '')
-        + '. No data is deleted. Apply the group again, or lead its servers out: "Back to servers alone" in k8s/existing-servers.md'
+        + '. No data is deleted. Apply the group again, or follow "Remove Bloodraven" in k8s/docs/existing-servers.md'
       {{- else }}
       message: >-
-        every MysqlFailoverGroup of the cluster is deleted with its definition. Nothing fails over for them any more, and the writes of each stop once the
-        server or the sidecar of its primary restarts. No data is deleted. Install the definition and apply the groups again, or lead their servers out:
-        "Back to servers alone" in k8s/existing-servers.md
+        deleting the CRD deletes every MysqlFailoverGroup in the cluster. The groups no longer fail over, and the writes of each stop once the
+        server or the sidecar of its primary restarts. No data is deleted. Install the CRD and apply the groups again, or remove Bloodraven from their servers:
+        "Remove Bloodraven" in k8s/docs/existing-servers.md
       {{- end }}
 ---
 apiVersion: admissionregistration.k8s.io/v1

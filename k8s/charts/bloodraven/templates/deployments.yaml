@@ -14,7 +14,7 @@ metadata:
 spec:
   replicas: {{ $own.replicas | default $.Values.replicas | int64 }}
   {{- if eq $.Values.antiAffinity "required" }}
-  # With as many nodes as replicas there is room for the next pod only once one has gone.
+  # With as many nodes as replicas, a new pod can only be scheduled after an old one is gone.
   strategy:
     rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
   {{- end }}
@@ -44,7 +44,7 @@ spec:
       {{- with $.Values.priorityClassName }}
       priorityClassName: {{ . | quote }}
       {{- end }}
-      # The variables of Services would be taken for configuration.
+      # Service link variables would be mistaken for configuration.
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
@@ -164,7 +164,7 @@ spec:
               - key: ca.crt
                 path: ca.crt
             {{- else }}
-            # The authority's certificate alone; its key is for signing.
+            # Mount only the CA certificate, not its signing key.
             secretName: "{{ $fullname }}-mysql-authority"
             items:
               - key: tls.crt
@@ -225,7 +225,7 @@ metadata:
 spec:
   maxUnavailable: 1
   {{- if semverCompare ">=1.27.0-0" $.Capabilities.KubeVersion.Version }}
-  # A program that is not ready does nothing that a drain could interrupt.
+  # A controller that is not ready has no work that a node drain could interrupt.
   unhealthyPodEvictionPolicy: AlwaysAllow
   {{- end }}
   selector:

@@ -1,4 +1,4 @@
-{{- /* The programs would make these by themselves. Here they go with the release. */ -}}
+{{- /* The controllers would create these Leases themselves. Declaring them here deletes them on uninstall. */ -}}
 {{- $ := . -}}
 {{- range $name, $_ := include "bloodraven.programs" . | fromYaml }}
 ---

@@ -11,7 +11,7 @@ metadata:
     app.kubernetes.io/component: metrics
 spec:
   clusterIP: None
-  # A program that is not ready has the most to tell.
+  # Metrics matter most when a controller is not ready.
   publishNotReadyAddresses: true
   selector:
     {{- include "bloodraven.selector" . | nindent 4 }}
@@ -36,7 +36,7 @@ spec:
   endpoints:
     - port: admin
       interval: {{ .Values.serviceMonitor.interval | quote }}
-      # The labels namespace and group are those of the MySQL group, not of the pod that tells of it.
+      # Keep the namespace and group labels of the MySQL group instead of those of the scraped pod.
       honorLabels: true
 {{- end }}
 {{- if .Values.prometheusRule.enabled }}

@@ -4,7 +4,7 @@
 {{- $labels := include "bloodraven.labels" . }}
 {{- $secret := include "bloodraven.busSecret" . }}
 {{- $users := append (include "bloodraven.programs" . | fromYaml | keys | sortAlpha) "kubectl-bloodraven" }}
-{{- /* The variables of permissions.conf, and the keys of the Secret that they are read from. */}}
+{{- /* Maps each variable in permissions.conf to the Secret key that it is read from. */}}
 {{- $variables := dict "ROUTES_PASSWORD" "routes-password" }}
 {{- range $users }}
 {{- $_ := set $variables (printf "%s_PASSWORD" (ternary . (printf "bloodraven-%s" .) (hasSuffix "bloodraven" .) | replace "-" "_" | upper)) . }}
@@ -23,7 +23,7 @@ metadata:
   name: {{ $name | quote }}
   labels: {{- $labels | nindent 4 }}
 stringData:
-  # Each user's own is made from it. None of them has it.
+  # The seed from which each user's password is derived. No user receives it.
   password: {{ $password | quote }}
   routes-password: {{ $routes | quote }}
   {{- range $users }}
@@ -54,7 +54,7 @@ data:
       {{- .Files.Get "files/nats/permissions.conf" | replace "authorization {" "BLOODRAVEN {\n  jetstream: enabled" | nindent 6 }}
     }
 ---
-# Servers find each other before they are ready.
+# The servers must discover each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -119,7 +119,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            # NATS reads a variable as a value of its configuration: in quotes digits are a text too.
+            # NATS parses a variable as a configuration value. The quotes keep an all-digit password a string.
             {{- range $variable, $key := $variables }}
             - name: "SECRET_{{ $variable }}"
               valueFrom:
@@ -181,7 +181,7 @@ spec:
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
   {{- if .Values.nats.storage.enabled }}
-  # Nothing is lost with them but the story of past runs.
+  # Deleting the volumes loses only the history of past runs.
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Delete
     whenScaled: Retain

@@ -1,7 +1,7 @@
 {{- if .Values.networkPolicies.enabled }}
 {{- /*
-No policy restricts what anything reaches: the write lease needs the API server, and the sidecars at every site. That has to be said, for namespaces
-where a policy of its own refuses the rest.
+Egress is never restricted: the write lease needs the API server and the sidecars at every site. It is allowed
+explicitly for namespaces with a default-deny policy.
 */ -}}
 {{- $selector := include "bloodraven.selector" . }}
 apiVersion: networking.k8s.io/v1

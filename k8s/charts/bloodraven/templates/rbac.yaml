@@ -1,4 +1,4 @@
-{{- /* The rights are those of k8s/rbac, where each program's file has its ClusterRole. */ -}}
+{{- /* The permissions come from the ClusterRole in each controller's file in k8s/rbac. */ -}}
 {{- $ := . -}}
 {{- $fullname := include "bloodraven.fullname" . -}}
 {{- $labels := include "bloodraven.labels" . -}}
@@ -56,7 +56,7 @@ subjects:
     namespace: {{ $.Release.Namespace | quote }}
 {{- end }}
 ---
-# Which replica of a program acts is decided by a Lease beside it.
+# Leader election uses a Lease in the controllers' own namespace.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -87,7 +87,7 @@ subjects:
 {{- end }}
 {{- if .Values.nodeTaints }}
 ---
-# Nodes belong to no namespace.
+# Nodes are cluster-scoped.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -1,9 +1,9 @@
-# Plays the alerts: promtool test rules k8s/charts/bloodraven/tests/alerts.yaml
+# Test the alerts: promtool test rules k8s/charts/bloodraven/tests/alerts.yaml
 rule_files: [../files/alerts.yaml]
 evaluation_interval: 15s
 
 tests:
-  - name: A group without a writer pages after half a minute, told by the topology manager that leads.
+  - name: A write outage pages after 30 seconds, based on the topology manager leader's metrics.
     interval: 15s
     input_series:
       - series: bloodraven_leader{job="b", instance="1", binary="topology-manager"}
@@ -12,7 +12,7 @@ tests:
         values: 0x20
       - series: bloodraven_without_writable_site_seconds{job="b", instance="1", namespace="shop", group="orders"}
         values: 0 0 15 30 45 60
-      # A standby still tells of an outage that it saw when it led.
+      # A standby still exports an outage from when it was leader.
       - series: bloodraven_without_writable_site_seconds{job="b", instance="2", namespace="shop", group="stock"}
         values: 90x20
     alert_rule_test:
@@ -24,10 +24,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: b, instance: "1", namespace: shop, group: orders}
             exp_annotations:
-              summary: shop/orders takes no writes for 45s
+              summary: shop/orders has had no writable site for 45s
               runbook_url: k8s/runbook.md#mysqlgroupwithoutwriter
 
-  - name: Two writers page, and a short look at both sides of a move does not.
+  - name: Two writable sites page, but a brief overlap in the probes during a failover does not.
     interval: 15s
     input_series:
       - series: bloodraven_leader{job="b", instance="1", binary="topology-manager"}
@@ -43,10 +43,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: b, instance: "1", namespace: shop, group: orders}
             exp_annotations:
-              summary: 2 sites of shop/orders take writes
+              summary: 2 sites of shop/orders are writable (split brain)
               runbook_url: k8s/runbook.md#mysqlgroupwithtwowriters
 
-  - name: The first failover that a program counts is told, though there was no count before it; it is forgotten after a quarter of an hour.
+  - name: The first failover alerts although the counter did not exist before, and the alert resolves after 15 minutes.
     interval: 1m
     input_series:
       - series: bloodraven_failovers_total{job="b", instance="1", target_site="pdx"}
@@ -61,7 +61,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: b, instance: "1", target_site: pdx}
             exp_annotations:
-              summary: A primary was lost, and pdx has taken its role
+              summary: The primary failed and pdx was promoted
               runbook_url: k8s/runbook.md#mysqlfailedover
       - eval_time: 3m
         alertname: MysqlFailoverNeedsHuman
@@ -74,7 +74,7 @@ tests:
         alertname: MysqlFailedOver
         exp_alerts: []
 
-  - name: A hold and a run that does not end are told for as long as they stand, also when another topology manager takes over.
+  - name: A hold and a stuck run alert for as long as they last, even across a change of topology manager leader.
     interval: 1m
     input_series:
       - series: bloodraven_leader{job="b", instance="1", binary="topology-manager"}
@@ -89,7 +89,7 @@ tests:
         values: 1x9 1x60
       - series: bloodraven_run_in_flight{job="b", instance="2", namespace="shop", group="stock", kind="planned"}
         values: _x9 1x50 0x10
-      # One that ends in time.
+      # A run that completes in time.
       - series: bloodraven_run_in_flight{job="b", instance="1", namespace="shop", group="orders", kind="emergency"}
         values: 1x5 0x60
     alert_rule_test:
@@ -98,7 +98,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: b, instance: "2", namespace: shop, group: orders}
             exp_annotations:
-              summary: Nothing fails over in shop/orders until an administrator has put its sites in order
+              summary: Failover is on hold for shop/orders until an administrator repairs its sites
               runbook_url: k8s/runbook.md#mysqlautomationheld
       - eval_time: 14m
         alertname: MysqlFailoverStuck
@@ -108,7 +108,7 @@ tests:
         exp_alerts: &stuck
           - exp_labels: {severity: warning, namespace: shop, group: stock, kind: planned}
             exp_annotations:
-              summary: A run (planned) of shop/stock does not end
+              summary: A run (planned) of shop/stock has been in progress for over 15 minutes
               runbook_url: k8s/runbook.md#mysqlfailoverstuck
       - eval_time: 50m
         alertname: MysqlFailoverStuck
@@ -120,7 +120,7 @@ tests:
         alertname: MysqlFailoverStuck
         exp_alerts: []
 
-  - name: A replica that has stopped is told, and so is one that needs a copy; neither a primary, which replicates from no site, nor a site that gets its copy is.
+  - name: A stopped replica and a replica that needs a reclone alert. A primary and a site being cloned do not.
     interval: 1m
     input_series:
       - series: bloodraven_leader{job="b", instance="1", binary="topology-manager"}
@@ -155,24 +155,24 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: b, instance: "1", namespace: shop, group: orders, site: pdx, role: PrimaryCandidate}
             exp_annotations:
-              summary: pdx of shop/orders does not replicate
+              summary: pdx of shop/orders is not replicating
               runbook_url: k8s/runbook.md#mysqlreplicastopped
       - eval_time: 10m
         alertname: MysqlSiteNeedsReclone
         exp_alerts:
           - exp_labels: {severity: warning, job: b, instance: "1", namespace: shop, group: orders, site: ord}
             exp_annotations:
-              summary: ord of shop/orders cannot follow the primary without a copy of its data
+              summary: ord of shop/orders must be recloned before it can replicate from the primary
               runbook_url: k8s/runbook.md#mysqlsiteneedsreclone
 
-  - name: A program whose pods are all gone pages for some hours; one that goes on in another pod does not.
+  - name: A controller with no pods left pages for several hours. One that continues in another pod does not.
     interval: 1m
     input_series:
       - series: bloodraven_leader{job="b", namespace="shop", instance="1", binary="fencer"}
         values: 1x9 stale
       - series: bloodraven_leader{job="b", namespace="shop", instance="2", binary="fencer"}
         values: 0x9 stale
-      # The same program of another namespace's release.
+      # The same controller, from a release in another namespace.
       - series: bloodraven_leader{job="b", namespace="stock", instance="3", binary="fencer"}
         values: 1x500
       - series: bloodraven_leader{job="b", namespace="shop", instance="4", binary="promoter"}
@@ -188,17 +188,17 @@ tests:
         exp_alerts: &gone
           - exp_labels: {severity: critical, job: b, namespace: shop, binary: fencer}
             exp_annotations:
-              summary: No replica of fencer acts
+              summary: The fencer controller has no leader
               runbook_url: k8s/runbook.md#bloodravenwithoutleader
       - eval_time: 5h
         alertname: BloodravenWithoutLeader
         exp_alerts: *gone
-      # A release that was uninstalled is forgotten.
+      # An uninstalled release eventually stops alerting.
       - eval_time: 7h
         alertname: BloodravenWithoutLeader
         exp_alerts: []
 
-  - name: A program of which no replica acts pages, one with a standby does not.
+  - name: A controller without a leader pages. One with a leader and a standby does not.
     interval: 15s
     input_series:
       - series: bloodraven_leader{job="b", instance="1", binary="fencer"}
@@ -215,10 +215,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: b, binary: fencer}
             exp_annotations:
-              summary: No replica of fencer acts
+              summary: The fencer controller has no leader
               runbook_url: k8s/runbook.md#bloodravenwithoutleader
 
-  - name: Sites that are silent, far behind, parted or without a sound sidecar are told, and so are certificates near their end.
+  - name: Unreachable, lagging and diverged sites, unhealthy sidecars and expiring certificates alert.
     interval: 1m
     input_series:
       - series: bloodraven_leader{job="b", instance="1", binary="topology-manager"}
@@ -254,7 +254,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: b, instance: "1", namespace: shop, group: orders, site: ord, role: DisasterRecovery, state: unreachable}
             exp_annotations:
-              summary: ord of shop/orders does not answer
+              summary: ord of shop/orders is unreachable
               runbook_url: k8s/runbook.md#mysqlsiteunreachable
       - eval_time: 10m
         alertname: MysqlReplicaLags
@@ -268,14 +268,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: b, instance: "1", namespace: shop, group: orders, site: iad}
             exp_annotations:
-              summary: iad of shop/orders holds 7 transactions that the primary does not have
+              summary: iad of shop/orders has diverged, with 7 errant transactions that the primary does not have
               runbook_url: k8s/runbook.md#mysqlsitehasparted
       - eval_time: 10m
         alertname: MysqlSiteUnfit
         exp_alerts:
           - exp_labels: {severity: warning, job: b, instance: "1", namespace: shop, group: orders, site: pdx}
             exp_annotations:
-              summary: A setting or the data of pdx of shop/orders makes it unsafe to promote
+              summary: pdx of shop/orders is unsafe to promote because of its settings or data
               runbook_url: k8s/runbook.md#mysqlsiteunfit
       - eval_time: 10m
         alertname: MysqlSidecarNotReady
@@ -289,17 +289,17 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: s, instance: "9"}
             exp_annotations:
-              summary: The primary beside sidecar 9 has no news of its write lease for 1m 0s
+              summary: The write lease of the primary with sidecar 9 has not been confirmed for 1m 0s
               runbook_url: k8s/runbook.md#mysqlwriteleasewithoutnews
       - eval_time: 10m
         alertname: BloodravenCertificateEnds
         exp_alerts:
           - exp_labels: {severity: warning, job: s, instance: "9"}
             exp_annotations:
-              summary: A certificate of sidecars or controllers ends in 13 days
+              summary: A sidecar or controller certificate expires in 13 days
               runbook_url: k8s/runbook.md#bloodravencertificateends
 
-  - name: A cache without a master pages, one with a master only warns, and a standby's old view does neither.
+  - name: A cache without a master pages, one with a master only warns, and a standby's stale metrics do neither.
     interval: 1m
     input_series:
       - series: bloodraven_leader{job="c", instance="1", binary="dragonfly-promoter"}

@@ -7,7 +7,7 @@
 mysql-{{ include "mysql-group.group" . }}
 {{- end -}}
 
-{{/* By these the publisher finds the pods of the group. */}}
+{{/* The publisher finds the group's pods by these labels. */}}
 {{- define "mysql-group.selector" -}}
 app.kubernetes.io/name: mysql
 app.kubernetes.io/instance: {{ include "mysql-group.group" . | quote }}
@@ -21,7 +21,7 @@ app.kubernetes.io/part-of: {{ .Release.Name | quote }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | quote }}
 {{- end -}}
 
-{{/* An image by digest, else by tag: a dict of `image` and `tag`, its default. */}}
+{{/* An image reference, by digest if set, otherwise by tag. Takes a dict of `image` and the default `tag`. */}}
 {{- define "mysql-group.image" -}}
 {{- if .image.digest -}}
 {{- printf "%s@%s" .image.repository .image.digest -}}
@@ -30,7 +30,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- end -}}
 {{- end -}}
 
-{{/* A text, a number or a boolean as programs read it. Helm has every number of a values file as a float, and would print 4e+09. */}}
+{{/* Formats a string, number or boolean. Helm parses all numbers as floats and would otherwise print 4e+09. */}}
 {{- define "mysql-group.scalar" -}}
 {{- if and (kindIs "float64" .) (eq (floor .) .) -}}
 {{- printf "%.0f" . -}}
@@ -39,7 +39,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- end -}}
 {{- end -}}
 
-{{/* What the objects of the controllers' release begin with, as that chart names them. */}}
+{{/* The name prefix of the controller release's objects, as the bloodraven chart computes it. */}}
 {{- define "mysql-group.controllers" -}}
 {{- $release := .Values.controllers.release -}}
 {{- ternary $release (printf "%s-bloodraven" $release) (contains "bloodraven" $release) | trunc 40 | trimSuffix "-" -}}
@@ -50,7 +50,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- end -}}
 
 {{- define "mysql-group.accountsSecret" -}}
-{{- /* A release whose values are reused may be older than some of them. */ -}}
+{{- /* With --reuse-values, an older release may lack newer values. */ -}}
 {{- (.Values.accounts | default dict).existingSecret | default (printf "%s-accounts" (include "mysql-group.fullname" .)) -}}
 {{- end -}}
 
@@ -59,27 +59,31 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- end -}}
 
 {{/*
-The server's id, of the site's name: it stays when sites are added, and no other server has ever had it. A replica leaves out what was written
-under its own id, so an id that was another server's would lose writes. All are above 16, since ids up to 16 may be those of the sites' order.
+The server_id, derived from the site name so that it is stable when sites are added and was never used by
+another server. A replica skips events that carry its own server_id, so reusing an id would lose writes. All
+ids are above 16, because ids up to 16 may have been assigned by site order.
 */}}
 {{- define "mysql-group.serverId" -}}
 {{- printf "%s/%s/%s" .root.Release.Namespace (include "mysql-group.group" .root) .site | sha256sum | trunc 7 | printf "0x1%s" | int64 -}}
 {{- end -}}
 
-{{/* A size of storage in bytes. Kubernetes writes 1024Mi as 1Gi. */}}
+{{/* A storage size in bytes, for comparison: Kubernetes normalizes 1024Mi to 1Gi. */}}
 {{- define "mysql-group.bytes" -}}
 {{- $units := dict "" 1 "k" 1e3 "K" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "Pi" 1125899906842624 -}}
 {{- round (mulf (regexFind "^[0-9.]+" .) (get $units (regexFind "[A-Za-z]*$" .))) 0 | printf "%.0f" -}}
 {{- end -}}
 
-{{/* Refuses other volumes than a StatefulSet has, which Kubernetes would refuse halfway: a dict of `root`, its `name`, and `storage` with its `key`. */}}
+{{/*
+Rejects changes to a StatefulSet's volumes, which Kubernetes would reject partway through the upgrade. Takes a
+dict of `root`, the StatefulSet's `name`, `storage`, and its `key` in the values.
+*/}}
 {{- define "mysql-group.checkStorage" -}}
 {{- $found := lookup "apps/v1" "StatefulSet" .root.Release.Namespace .name -}}
 {{- range dig "spec" "volumeClaimTemplates" (list) $found -}}
 {{- $size := dig "spec" "resources" "requests" "storage" "" . -}}
 {{- $class := dig "spec" "storageClassName" "" . -}}
 {{- if or (ne (include "mysql-group.bytes" $size) (include "mysql-group.bytes" $.storage.size)) (ne $class $.storage.className) -}}
-{{- fail (printf "%s: the volume of StatefulSet %s has size %s and class %q, which Kubernetes does not change. values.yaml has the steps beside %s" $.key $.name $size $class $.key) -}}
+{{- fail (printf "%s: the volume of StatefulSet %s has size %s and class %q, which are immutable. For the steps, see %s in values.yaml" $.key $.name $size $class $.key) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
@@ -104,48 +108,48 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
 {{- $first -}}
 {{- end -}}
 
-{{/* Refuses what cannot work, with what to do about it. */}}
+{{/* Rejects invalid combinations of values and says how to fix them. */}}
 {{- define "mysql-group.check" -}}
 {{- $names := list -}}
 {{- $candidates := list -}}
 {{- range .Values.sites -}}
 {{- if has .name $names -}}
-{{- fail (printf "sites: there are two named %q" .name) -}}
+{{- fail (printf "sites: duplicate site name %q" .name) -}}
 {{- end -}}
 {{- if has .name (list "primary" "replicas") -}}
-{{- fail (printf "sites: %q is the name of a Service of the whole group; give the site another one" .name) -}}
+{{- fail (printf "sites: %q is reserved for a group-wide Service; choose another site name" .name) -}}
 {{- end -}}
 {{- $names = append $names .name -}}
 {{- if eq .role "PrimaryCandidate" }}{{ $candidates = append $candidates .name }}{{ end -}}
 {{- end -}}
 {{- if lt (len $candidates) 2 -}}
-{{- fail "sites: at least two have to be PrimaryCandidate, or nothing can take over" -}}
+{{- fail "sites: at least two must be PrimaryCandidate, or there is no site to fail over to" -}}
 {{- end -}}
 {{- if and .Values.firstPrimary (not (has .Values.firstPrimary $candidates)) -}}
-{{- fail (printf "firstPrimary: %q is no PrimaryCandidate; there are: %s" .Values.firstPrimary (join ", " $candidates)) -}}
+{{- fail (printf "firstPrimary: %q is not a PrimaryCandidate; the candidates are: %s" .Values.firstPrimary (join ", " $candidates)) -}}
 {{- end -}}
 {{- $longest := 43 -}}
 {{- range $names -}}
 {{- if gt (len (printf "%s-%s" (include "mysql-group.group" $) .)) $longest -}}
-{{- fail (printf "%s-%s is too long for the names of pods and Services: %d characters are the most" (include "mysql-group.group" $) . $longest) -}}
+{{- fail (printf "%s-%s is too long for pod and Service names: the limit is %d characters" (include "mysql-group.group" $) . $longest) -}}
 {{- end -}}
 {{- end -}}
 {{- $space := .Values.controllers.namespace | default .Release.Namespace -}}
 {{- $issuer := printf "%s-sidecar-authority" (include "mysql-group.controllers" .) -}}
 {{- if and .Values.certificates.certManager (ne $space .Release.Namespace) (not (lookup "cert-manager.io/v1" "Issuer" .Release.Namespace $issuer)) -}}
-{{- fail (printf "certificates.certManager: the issuers of release %s are in the namespace %s (controllers.namespace), and sign there alone. Set certificates.certManager=false here, and Helm signs by the same authorities; or install a release of the chart bloodraven in %s" .Values.controllers.release $space .Release.Namespace) -}}
+{{- fail (printf "certificates.certManager: the issuers of release %s are in the namespace %s (controllers.namespace), and can only sign there. Set certificates.certManager=false here so that Helm signs with the same CAs, or install the bloodraven chart in %s" .Values.controllers.release $space .Release.Namespace) -}}
 {{- end -}}
 {{- range $key, $_ := .Values.sidecar.settings -}}
 {{- if hasSuffix "password" $key -}}
-{{- fail (printf "sidecar.settings.%s: every user who may see pods would read it there. The sidecar has its password from accounts.existingSecret" $key) -}}
+{{- fail (printf "sidecar.settings.%s: this password would be visible to anyone who can read pods. The sidecar gets its password from accounts.existingSecret" $key) -}}
 {{- end -}}
 {{- end -}}
 {{- if hasKey .Values.spec "sites" -}}
-{{- fail "spec.sites: the sites are named in `sites`" -}}
+{{- fail "spec.sites: list the sites in the top-level value `sites` instead" -}}
 {{- end -}}
 {{- end -}}
 
-{{/* The sidecar's container: a dict of `root` and `site`. */}}
+{{/* The sidecar container. Takes a dict of `root` and `site`. */}}
 {{- define "mysql-group.sidecar" -}}
 {{- $root := .root -}}
 - name: sidecar
@@ -160,7 +164,7 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
   ports:
     - {name: sidecar, containerPort: 8443}
     - {name: metrics, containerPort: 8080}
-  # Without readiness: a sidecar that cannot reach the API server must not take the site out of its Services.
+  # No readiness probe: a sidecar that cannot reach the API server must not remove the site from its Services.
   livenessProbe:
     httpGet: {path: /livez, port: metrics}
     periodSeconds: 10

@@ -1,4 +1,7 @@
-{{- /* Passwords are made once. `helm template` cannot look them up and makes others each time: name an existing Secret there. */ -}}
+{{- /*
+Passwords are generated once. `helm template` cannot look them up and generates new ones on every render, so
+use an existing Secret with it.
+*/ -}}
 {{- if not (.Values.accounts | default dict).existingSecret }}
 {{- $name := include "mysql-group.accountsSecret" . }}
 {{- $data := dig "data" (dict) (lookup "v1" "Secret" .Release.Namespace $name) }}
@@ -9,7 +12,7 @@ metadata:
   labels: {{- include "mysql-group.labels" . | nindent 4 }}
   {{- if not .Values.mysql.storage.deleteWithRelease }}
   annotations:
-    # The data that stays has these passwords.
+    # The retained data still uses these passwords.
     helm.sh/resource-policy: keep
   {{- end }}
 data:

@@ -1,6 +1,4 @@
-{{- /*
-For each site two: the sidecar's, by an authority that signs nothing else, and the MySQL server's.
-*/ -}}
+{{- /* Two certificates per site: one for the sidecar, from a dedicated CA, and one for the MySQL server. */ -}}
 {{- $group := include "mysql-group.group" . -}}
 {{- $fullname := include "mysql-group.fullname" . -}}
 {{- $labels := include "mysql-group.labels" . -}}
@@ -15,9 +13,9 @@ For each site two: the sidecar's, by an authority that signs nothing else, and t
 {{- if get $data "tls.key" }}
 {{- $authority = dict "Cert" (get $data "tls.crt" | b64dec) "Key" (get $data "tls.key" | b64dec) }}
 {{- else if $isConnected }}
-{{- fail (printf "there is no Secret %s in %s: install the chart bloodraven first, or name its release in controllers.release" $authorityName $space) }}
+{{- fail (printf "Secret %s not found in %s: install the bloodraven chart first, or set controllers.release to its release name" $authorityName $space) }}
 {{- else }}
-{{- /* Nothing can be looked up (`helm template`, `helm lint`): shows what there would be. */}}
+{{- /* Lookups are unavailable (`helm template`, `helm lint`), so render with a placeholder CA. */}}
 {{- $made := genCA $authorityName 1 }}
 {{- $authority = dict "Cert" $made.Cert "Key" $made.Key }}
 {{- end }}
@@ -45,7 +43,7 @@ spec:
   dnsNames: {{- toYaml $hosts | nindent 4 }}
   usages: [digital signature, server auth, client auth]
   {{- if eq $kind "mysql" }}
-  # mysqld reads it when it starts, and only then.
+  # mysqld only reads its certificate at startup.
   duration: 87600h
   {{- else }}
   duration: 2160h

@@ -1,14 +1,14 @@
 {{- include "mysql-group.check" . -}}
 {{- $group := include "mysql-group.group" . -}}
 {{- $fullname := include "mysql-group.fullname" . -}}
-{{- /* The controllers keep the failover record in these annotations too: what stands there is handed back as it is. */ -}}
+{{- /* The controllers also store the failover record in these annotations, so preserve the existing values. */ -}}
 {{- $found := lookup "shipstream.io/v1alpha1" "MysqlFailoverGroup" .Release.Namespace $group -}}
 {{- $record := dict -}}
 {{- range $name, $value := dig "metadata" "annotations" (dict) $found -}}
 {{- if hasPrefix "bloodraven.shipstream.io/last-failover" $name }}{{ $_ := set $record $name $value }}{{ end -}}
 {{- end -}}
 {{- if not $record -}}
-{{- /* The group begins as after a failover to its first primary, long ago. */ -}}
+{{- /* A new group starts as if it had failed over to its initial primary long ago. */ -}}
 {{- $record = dict "bloodraven.shipstream.io/last-failover" "2000-01-01T00:00:00Z" "bloodraven.shipstream.io/last-failover-target" (include "mysql-group.firstPrimary" .) -}}
 {{- end -}}
 {{- $sites := list -}}

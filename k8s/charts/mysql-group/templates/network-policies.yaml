@@ -1,5 +1,8 @@
 {{- if (.Values.networkPolicies | default dict).enabled }}
-{{- /* The write lease depends on the API server and on the sidecars at every site, which may be anywhere: nothing restricts what is reached. */ -}}
+{{- /*
+Egress is not restricted: the write lease depends on the API server and on the sidecars at every site, which
+may be anywhere.
+*/ -}}
 {{- $labels := include "mysql-group.labels" . -}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -12,7 +15,8 @@ spec:
       {{- include "mysql-group.selector" . | nindent 6 }}
   policyTypes: [Ingress, Egress]
   ingress:
-    # MySQL, its administrators' port, the sidecar and its metrics. By number: not every network knows the names of an init container's ports.
+    # MySQL, its admin port, the sidecar and its metrics. Ports are numeric because some network plugins cannot resolve
+    # the named ports of an init container.
     - ports: [{port: 3306}, {port: 33062}, {port: 8443}, {port: 8080}]
   egress: [{}]
 {{- if .Values.cache.enabled }}

@@ -1,4 +1,4 @@
-{{- /* The rights are those of k8s/rbac/sidecar.yaml, for this group alone. */ -}}
+{{- /* The permissions of k8s/rbac/sidecar.yaml, restricted to this group. */ -}}
 {{- $fullname := include "mysql-group.fullname" . -}}
 {{- $labels := include "mysql-group.labels" . -}}
 apiVersion: v1
@@ -17,7 +17,7 @@ rules:
 {{- $object := fromYaml . }}
 {{- if eq $object.kind "ClusterRole" }}
 {{- range $rule := $object.rules }}
-{{- /* One sidecar serves one group, by one Lease. What is yet to be made has no name that a right could be bound to. */}}
+{{- /* A sidecar needs only one group and one Lease. RBAC cannot restrict `create` by resource name. */}}
 {{- $name := ternary (printf "%s-writer" $fullname) (include "mysql-group.group" $) (has "leases" $rule.resources) }}
   {{- list (merge (dict "resourceNames" (list $name) "verbs" (without $rule.verbs "create")) $rule) | toYaml | nindent 2 }}
 {{- if has "create" $rule.verbs }}

@@ -7,7 +7,7 @@
 {{- range $site := .Values.sites }}
 {{- $id := include "mysql-group.serverId" (dict "root" $ "site" $site.name) }}
 {{- with get $ids $id }}
-{{- fail (printf "sites: %q and %q would have the same server_id, by chance; give the one that is not there yet another name" . $site.name) }}
+{{- fail (printf "sites: %q and %q hash to the same server_id; rename the site that is not installed yet" . $site.name) }}
 {{- end }}
 {{- $_ := set $ids $id $site.name }}
 {{- include "mysql-group.checkStorage" (dict "root" $ "name" (printf "%s-%s" $fullname $site.name) "storage" $.Values.mysql.storage "key" "mysql.storage") }}
@@ -21,7 +21,7 @@ metadata:
     shipstream.io/site: {{ $site.name | quote }}
 spec:
   replicas: 1
-  # An upgrade must not restart all sites at once: see k8s/README.md for the order.
+  # An upgrade must not restart all sites at once: see k8s/docs/install.md for the order.
   updateStrategy:
     type: OnDelete
   serviceName: "{{ $fullname }}-{{ $site.name }}"
@@ -42,10 +42,10 @@ spec:
         {{- end }}
     spec:
       serviceAccountName: {{ $fullname | quote }}
-      # The sidecar alone has a token.
+      # Only the sidecar gets a token.
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # The sidecar sees that mysqld has ended, and can end it when it does not take a fence.
+      # Lets the sidecar detect that mysqld has exited, and kill mysqld if fencing fails.
       shareProcessNamespace: true
       terminationGracePeriodSeconds: {{ int64 $.Values.mysql.terminationGracePeriodSeconds }}
       {{- with $.Values.imagePullSecrets }}
@@ -90,7 +90,8 @@ spec:
             - {name: mysql-ca, mountPath: /etc/bloodraven/mysql-ca, readOnly: true}
         {{- if $isNative }}
         {{- include "mysql-group.sidecar" (dict "root" $ "site" $site) | nindent 8 }}
-          # It ends after mysqld, whose end it sees, and gives the write lease back: another site takes over at once.
+          # The sidecar stops after mysqld, sees it exit and releases the write lease, so another site can take over
+          # immediately.
           restartPolicy: Always
         {{- end }}
       containers:
@@ -113,7 +114,7 @@ spec:
           ports:
             - {name: mysql, containerPort: 3306}
             - {name: admin, containerPort: 33062}
-          # A probe never ends a server: whether it may live is the sidecar's to say. The answer to a refused login counts too.
+          # No liveness probe: only the sidecar may kill the server. An access-denied response also counts as ready.
           readinessProbe:
             exec:
               command: [mysqladmin, --no-defaults, --socket=/run/mysqld/mysqld.sock, --connect-timeout=3, ping]
@@ -144,7 +145,7 @@ spec:
             defaultMode: 0440
         - name: mysql-certificate
           secret: {secretName: "{{ $fullname }}-{{ $site.name }}-mysql", defaultMode: 0440}
-        # Where the controllers have it too: they tell a replica to check its source by this path.
+        # Mounted at the same path as in the controllers, which configure replicas to verify their source with it.
         - name: mysql-ca
           secret:
             secretName: "{{ $fullname }}-{{ $site.name }}-mysql"
@@ -198,7 +199,7 @@ spec:
             storage: {{ $.Values.mysql.storage.size | quote }}
 {{- end }}
 ---
-# One site at a time, by drains of nodes.
+# Node drains may evict only one site at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -1,7 +1,8 @@
 {{- $fullname := include "mysql-group.fullname" . -}}
 {{- $selector := include "mysql-group.selector" . -}}
 {{- $labels := include "mysql-group.labels" . -}}
-# Writes go here. Which pod that is, the publisher says by its label alone: a busy server that answers a probe late stays the primary.
+# The Service for writes. Only the publisher's label selects the pod, so a busy primary that fails a readiness probe
+# keeps receiving traffic.
 apiVersion: v1
 kind: Service
 metadata:
@@ -15,7 +16,7 @@ spec:
   ports:
     - {name: mysql, port: 3306, targetPort: mysql}
 ---
-# Reads that may be a little behind.
+# The Service for reads that tolerate some replication lag.
 apiVersion: v1
 kind: Service
 metadata:
@@ -30,7 +31,7 @@ spec:
     - {name: mysql, port: 3306, targetPort: mysql}
 {{- range .Values.sites }}
 ---
-# The controllers, the other sites' sidecars and the replicas reach the site here, ready or not.
+# Controllers, other sites' sidecars and replicas reach the site through this Service, even when it is not ready.
 apiVersion: v1
 kind: Service
 metadata:

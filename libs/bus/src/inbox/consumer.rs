@@ -1,4 +1,4 @@
-//! The durable consumer: where the messages come from that a program has missed.
+//! The durable consumer, which delivers the messages that a component missed.
 
 use std::time::Duration;
 
@@ -11,16 +11,16 @@ use crate::connection::Connection;
 use crate::error::{Error, Result};
 use crate::stream::{STREAM, ensure_stream};
 
-/// How long a message may be without a sign of life before it is delivered again. Handlers' signs come every
-/// [`PROGRESS`], so this bounds how long a process that has ended holds up a message, and not how long a step may take.
+/// How long a message may go without a progress acknowledgement before redelivery. Those are sent every [`PROGRESS`],
+/// so this limits how long a dead process delays a message, not how long a step may take.
 pub(crate) const ACK_WAIT: Duration = Duration::from_secs(5);
-/// Under a third of [`ACK_WAIT`], so that two signs may be lost (report B50).
+/// Less than a third of [`ACK_WAIT`], so that two progress acknowledgements can be lost (report B50).
 pub(crate) const PROGRESS: Duration = Duration::from_millis(1500);
-/// How many messages may be without an outcome at once: as many as the inbox has room for. A consumer that has reached it delivers
-/// nothing more of any group.
-const MOST_PENDING: i64 = 4096;
-/// The configuration of a program's consumer; from where it delivers is decided when it is made. `BackOff` stays unset: it would override
-/// the ack wait (report B50).
+/// How many messages may be unacknowledged at once; matches the inbox's capacity. At this limit the consumer stops
+/// delivering for all groups.
+const MAX_ACK_PENDING: i64 = 4096;
+/// The configuration of a component's consumer. The deliver policy is chosen on creation. `BackOff` stays unset because
+/// it would override the ack wait (report B50).
 pub fn durable_config(options: &InboxOptions) -> pull::Config {
     pull::Config {
         durable_name: Some(options.durable.clone()),
@@ -30,13 +30,14 @@ pub fn durable_config(options: &InboxOptions) -> pull::Config {
         max_deliver: -1,
         filter_subjects: options.filters.iter().map(|filter| filter.subject()).collect(),
         replay_policy: ReplayPolicy::Instant,
-        max_ack_pending: MOST_PENDING,
+        max_ack_pending: MAX_ACK_PENDING,
         ..pull::Config::default()
     }
 }
 
-/// Makes the consumer when it is not there, and the stream when that is this program's part. `had_one` says that this process has seen the consumer before:
-/// what it would have been given meanwhile is then taken from the stream, of each subject the last.
+/// Creates the consumer if it is missing, and the stream too if this component maintains it. `had_one` means that this
+/// process has seen the consumer before; the new one then starts with the last message of each subject, to cover the
+/// gap.
 pub(crate) async fn ensure_consumer(connection: Connection, options: InboxOptions, had_one: bool) -> Result<()> {
     let durable = &options.durable;
     let failed = |action, source| Error::Consumer {
@@ -50,8 +51,8 @@ pub(crate) async fn ensure_consumer(connection: Connection, options: InboxOption
     let stream = connection.jetstream.get_stream(STREAM).await;
     let stream = stream.map_err(|error| failed("find its stream", error.into()))?;
     let wanted = durable_config(&options);
-    // The state is in the record: no program needs what was said before it had a consumer. The server's own
-    // "new" begins only when the consumer has a leader, and leaves out what is said until then.
+    // State lives in the record, so no component needs messages from before its consumer existed. The server's "new"
+    // policy only starts once the consumer has a leader, and would skip messages published until then.
     let next = stream.cached_info().state.last_sequence + 1;
     let from_now_on = DeliverPolicy::ByStartSequence { start_sequence: next };
     let found: Option<Consumer<pull::Config>> = stream.get_consumer(durable).await.ok();
@@ -65,10 +66,10 @@ pub(crate) async fn ensure_consumer(connection: Connection, options: InboxOption
             .await;
         let Err(error) = updated else { return Ok(()) };
         if !matches!(error.kind(), ConsumerUpdateErrorKind::JetStream(_)) {
-            return Err(failed("bring it up to date", error.into()));
+            return Err(failed("update it", error.into()));
         }
-        // Not every setting can be changed; what is unhandled is re-derived.
-        info!(consumer = %durable, %error, "making the consumer anew");
+        // Some settings are immutable, so recreate the consumer. Unhandled messages are derived from the record again.
+        info!(consumer = %durable, %error, "recreating the consumer");
         let deleted = stream.delete_consumer(durable).await;
         deleted.map_err(|error| failed("replace it", error.into()))?;
     }
@@ -84,10 +85,10 @@ pub(crate) async fn ensure_consumer(connection: Connection, options: InboxOption
         })
         .await;
     if let Err(error) = made {
-        // Another replica may have made it at the same time, to begin elsewhere.
+        // Another pod may have created the consumer concurrently, with a different start position.
         let theirs = stream.get_consumer::<pull::Config>(durable).await;
-        return theirs.map(drop).map_err(|_| failed("make it", error.into()));
+        return theirs.map(drop).map_err(|_| failed("create it", error.into()));
     }
-    info!(consumer = %durable, "made the consumer");
+    info!(consumer = %durable, "created the consumer");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Listening: what is said is acted on at once, and what was missed comes from the stream.
+//! Receiving: messages are delivered as soon as they are published, and missed ones are read from the stream.
 //!
 //! ```text
 //! core subscription ───┐
@@ -6,10 +6,9 @@
 //! durable pull ────────┘
 //! ```
 //!
-//! A message that is put off waits in the inbox's task, and each group has room of its own: no group holds up another.
+//! Deferred messages wait in the inbox task. Each group has its own quota, so no group blocks another.
 //!
-//! One process of a program listens at a time: the replica that leads. What its predecessor was given and did not finish comes
-//! again.
+//! Only a controller's leader pod receives messages. Those that the previous leader did not finish are redelivered.
 
 mod consumer;
 mod pull;
@@ -33,26 +32,27 @@ use crate::connection::{Connection, subscribe};
 use crate::error::Result;
 use crate::records::RecordFeed;
 
-/// How many messages can be without an outcome; more are left to the stream. It is room for dozens of groups whose messages cannot be
-/// handled.
-pub(crate) const MOST_IN_FLIGHT: usize = 4096;
-/// How many bytes of small messages can be unread, and how many of large ones.
-const MOST_UNREAD: usize = 16 << 20;
+/// How many messages can be in flight; further ones stay in the stream. This is enough for dozens of groups whose
+/// messages cannot be handled.
+pub(crate) const MAX_IN_FLIGHT: usize = 4096;
+/// The byte budget for unread small messages, and separately for large ones.
+const MAX_UNREAD_BYTES: usize = 16 << 20;
 
-/// Which messages a program wants.
+/// Selects the messages that a component receives.
 #[derive(Clone, Debug)]
 pub struct InboxOptions {
-    /// The name of the durable consumer: the program's, which has no dots.
+    /// The durable consumer's name: the component's name, which contains no dots.
     pub durable: String,
     /// The messages to deliver.
     pub filters: Vec<SubjectFilter>,
     /// Whether to also feed committed records, the latest of each group, without any delivery guarantee.
     pub record_feed: bool,
-    /// Whether this program makes the stream and keeps it up to date. One does; the others wait until it is there.
+    /// Whether this component creates and updates the stream. Only one does; the others wait for the stream to exist.
     pub keeps_stream: bool,
 }
 
-/// The messages of a program. Every message comes once for as long as the process remembers it, whichever way it came.
+/// A component's incoming messages, deduplicated across both delivery paths for as long as the process remembers their
+/// ids.
 #[derive(Debug)]
 pub struct Inbox {
     deliveries: mpsc::Receiver<Delivery>,
@@ -73,10 +73,11 @@ pub struct Delivery {
 }
 
 impl Inbox {
-    /// Begins to listen. The consumer, and the stream by the status writer, are made in the background, now and whenever they are gone.
+    /// Starts receiving. The consumer (and, in the status writer, the stream) is created in the background, and
+    /// recreated if it disappears.
     ///
     /// # Errors
-    /// When the client takes no subscription, which is only so once it is closed.
+    /// Fails if the client cannot subscribe, which only happens once it is closed.
     pub fn open(connection: &Connection, options: InboxOptions) -> BoxFuture<'_, Result<Self>> {
         Box::pin(async move {
             let client = &connection.client;
@@ -90,8 +91,8 @@ impl Inbox {
                 let subjects = if is_records { &mut announced } else { &mut others };
                 subjects.push(subscribe(client, subject).await?);
             }
-            let backlogs = [others, announced].map(|subjects| Backlog::of(subjects, MOST_UNREAD));
-            let (deliver, deliveries) = mpsc::channel(MOST_IN_FLIGHT * 2);
+            let backlogs = [others, announced].map(|subjects| Backlog::of(subjects, MAX_UNREAD_BYTES));
+            let (deliver, deliveries) = mpsc::channel(MAX_IN_FLIGHT * 2);
             let records = RecordFeed::default();
             let stop = CancellationToken::new();
             let task = InboxTask::new(
@@ -113,17 +114,17 @@ impl Inbox {
         })
     }
 
-    /// The next message; none once the inbox is closed. Cancel safe.
+    /// The next message, or `None` once the inbox is closed. Cancel safe.
     pub async fn next(&mut self) -> Option<Delivery> {
         self.deliveries.recv().await
     }
 
-    /// The feed of committed records; silent unless [`InboxOptions::record_feed`] is set.
+    /// The feed of committed records. Empty unless [`InboxOptions::record_feed`] is set.
     pub fn records(&self) -> RecordFeed {
         self.records.clone()
     }
 
-    /// Stops listening: gives back every message that has no outcome.
+    /// Stops receiving and returns all unfinished messages to the stream.
     pub async fn close(mut self) {
         self.stop.cancel();
         self.deliveries.close();
@@ -151,26 +152,27 @@ impl Delivery {
         self.redelivered
     }
 
-    /// Whether this was heard on its subject when it was said for the first time. Only then has no process that ended
-    /// before this one began to listen heard it: any other copy, the stream's too, may have been acted on by one.
+    /// Whether this is the original publication, received directly on its subject. Only then is it certain that no
+    /// process that exited before this one subscribed has seen it. Any other copy, including the stream's, may already
+    /// have been acted on.
     pub const fn is_first_copy(&self) -> bool {
         self.first_copy
     }
 
-    /// The message needs nothing more.
+    /// Marks the message as handled.
     pub fn done(mut self) {
         self.settle(Control::Done);
     }
 
-    /// The message is to come again after `delay`. Others of its group may come before it, and it comes no more when one of its name was
-    /// put off after it.
+    /// Redelivers the message after `delay`. Other messages of its group may overtake it, and it is dropped if a newer
+    /// one with the same name is deferred.
     pub fn later(mut self, delay: Duration) {
         self.settle(|id| Control::Later(id, delay));
     }
 
     fn settle(&mut self, control: impl FnOnce(MessageId) -> Control) {
         if let Some(id) = self.id.take() {
-            // A task that is gone has given the message back already.
+            // If the task has exited, it has already returned the message to the stream.
             let _ = self.control.send(control(id));
         }
     }

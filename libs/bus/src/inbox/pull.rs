@@ -1,10 +1,11 @@
-//! Asking the durable consumer for messages: one request at a time.
+//! Pulls messages from the durable consumer, one request at a time.
 //!
-//! The client's own pull stream hides what is needed here: that nothing answers (report B54).
+//! The client's own pull stream is not used because it hides unanswered requests (report B54).
 //!
-//! What is said is heard on its subject at once, so the stream is asked once in a while and not all the time. Its copies then come
-//! together, and not in the middle of what they are copies of; and what a process had not acted on when it ended is still there for the
-//! next one, rather than on its way to the ended one until the ack wait is over.
+//! Messages arrive immediately on their subject, so the stream is polled periodically rather than continuously. The
+//! stream's copies then arrive in batches instead of interleaved with the originals. Also, messages that a process had
+//! not handled when it exited remain available to its successor, instead of being assigned to the dead process until
+//! the ack wait expires.
 
 use std::time::Duration;
 
@@ -15,16 +16,16 @@ use tracing::warn;
 
 use crate::stream::STREAM;
 
-/// The pause between requests when there is no more to come: how late a message can be whose first copy was lost.
-const INTERVAL: Duration = Duration::from_secs(1);
-/// How long a request may go without an answer. The server answers at once, whether it has messages or not.
-const ANSWERED_WITHIN: Duration = Duration::from_millis(1500);
-/// How many messages one request asks for. They come at once, and each may have 1 MiB.
+/// The delay between requests when the consumer is empty. Bounds the latency of a message whose first copy was lost.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Timeout for a request. The server responds immediately, whether or not it has messages.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Messages per request. They arrive together, and each may be 1 MiB.
 const BATCH: u32 = 32;
-/// How many requests may stay without an answer before stream and consumer are looked after.
-const MOST_SILENT: u32 = 2;
-/// The pause after a request that was refused for a passing reason, like a change of the leader.
-const PAUSE: Duration = Duration::from_millis(100);
+/// How many requests may go unanswered before the stream and consumer are checked.
+const MAX_UNANSWERED: u32 = 2;
+/// The delay after a transient rejection, such as a leader change.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The requests of one inbox.
 #[derive(Debug)]
@@ -32,25 +33,25 @@ pub(super) struct Pull {
     inbox: String,
     number: u64,
     state: State,
-    silent: u32,
+    unanswered: u32,
 }
 
 #[derive(Debug)]
 enum State {
-    /// Stream and consumer are being looked after.
+    /// The stream and consumer are being checked or recreated.
     Stopped,
-    /// To be sent then.
+    /// The next request is due at this time.
     Due(Instant),
-    /// Sent or last answered then; `left` messages are still to come.
+    /// A request is open. `since` is when it was sent or last answered, and `left` messages are outstanding.
     Open { since: Instant, left: u32 },
 }
 
-/// What is to be done about an answer or a silence.
+/// The action to take after a response or a timeout.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum PullOutcome {
-    /// Nothing.
+    /// No action is needed.
     Nothing,
-    /// Nothing answers, nothing can be made of the answer, or the consumer was deleted.
+    /// The consumer is unresponsive, sent an unexpected response or was deleted.
     Gone,
 }
 
@@ -68,12 +69,12 @@ impl Pull {
             inbox,
             number: 0,
             state: State::Stopped,
-            silent: 0,
+            unanswered: 0,
         }
     }
 
     pub(super) fn start(&mut self, at: Instant) {
-        self.silent = 0;
+        self.unanswered = 0;
         self.state = State::Due(at);
     }
 
@@ -81,28 +82,28 @@ impl Pull {
         self.state = State::Stopped;
     }
 
-    /// The connection is new, so that an open request has gone with the old one.
+    /// Resends an open request, which was lost with the old connection.
     pub(super) const fn reconnected(&mut self, now: Instant) {
         if matches!(self.state, State::Open { .. }) {
             self.state = State::Due(now);
         }
     }
 
-    /// When [`wake`](Self::wake) is to be called.
+    /// When to call [`wake`](Self::wake) next.
     pub(super) fn wakes_at(&self) -> Option<Instant> {
         match self.state {
             State::Stopped => None,
             State::Due(at) => Some(at),
-            State::Open { since, .. } => Some(since + ANSWERED_WITHIN),
+            State::Open { since, .. } => Some(since + RESPONSE_TIMEOUT),
         }
     }
 
-    /// Whether a request is to be sent. An open one whose time is over was not answered.
+    /// Handles the timer. An open request has timed out, so a new one becomes due.
     pub(super) fn wake(&mut self, now: Instant) -> PullOutcome {
         if matches!(self.state, State::Open { .. }) {
-            self.silent += 1;
+            self.unanswered += 1;
             self.state = State::Due(now);
-            if self.silent >= MOST_SILENT {
+            if self.unanswered >= MAX_UNANSWERED {
                 return PullOutcome::Gone;
             }
         }
@@ -128,11 +129,12 @@ impl Pull {
         })
     }
 
-    /// A message came. After the last one of its request the next is due.
+    /// Records a received message. After the last one of a batch, the next request is due.
     pub(super) fn message(&mut self, now: Instant) {
-        self.silent = 0;
+        self.unanswered = 0;
         if let State::Open { since, left } = &mut self.state {
-            // A slow reader is no silent server: the silence counts from the last message.
+            // Measure the timeout from the last message, so that a slow reader is not mistaken for an unresponsive
+            // server.
             *since = now;
             *left = left.saturating_sub(1);
             if *left == 0 {
@@ -141,7 +143,7 @@ impl Pull {
         }
     }
 
-    /// A status came instead of a message.
+    /// Handles a status response.
     pub(super) fn status(&mut self, status: StatusCode, message: &Message, now: Instant) -> PullOutcome {
         let number = message
             .subject
@@ -155,16 +157,16 @@ impl Pull {
             return PullOutcome::Nothing;
         }
         let text = message.description.as_deref().unwrap_or_default();
-        self.silent = 0;
+        self.unanswered = 0;
         self.state = State::Due(now);
         match status {
             StatusCode::TIMEOUT | StatusCode::NOT_FOUND => {
-                self.state = State::Due(now + INTERVAL);
+                self.state = State::Due(now + POLL_INTERVAL);
                 PullOutcome::Nothing
             }
             StatusCode::NO_RESPONDERS => PullOutcome::Gone,
             StatusCode::REQUEST_TERMINATED if !text.contains("Deleted") => {
-                self.state = State::Due(now + PAUSE);
+                self.state = State::Due(now + RETRY_DELAY);
                 PullOutcome::Nothing
             }
             StatusCode::REQUEST_TERMINATED => PullOutcome::Gone,
@@ -173,7 +175,7 @@ impl Pull {
                 PullOutcome::Nothing
             }
             _ => {
-                warn!(%status, text, "the consumer refuses the request");
+                warn!(%status, text, "the consumer rejected the pull request");
                 PullOutcome::Gone
             }
         }
@@ -184,7 +186,7 @@ impl Pull {
 mod tests {
     use super::*;
 
-    /// The answer that there is no more for the latest request.
+    /// Answers the latest request with "no messages".
     fn no_more(pull: &mut Pull, now: Instant) -> PullOutcome {
         let message = Message {
             subject: format!("inbox.{}", pull.number).into(),
@@ -205,33 +207,33 @@ mod tests {
         pull
     }
 
-    /// The stream is asked anew at once after a whole batch, however slowly that is read, and after a pause when it has no more.
+    /// The next pull follows a full batch immediately, however slowly it is read, and an empty response after a delay.
     #[test]
     fn an_empty_stream_is_asked_once_in_a_while() {
         let mut now = Instant::now();
         let mut pull = asked(now);
         for _ in 0..BATCH {
-            assert_eq!(pull.wakes_at(), Some(now + ANSWERED_WITHIN));
-            now += INTERVAL;
+            assert_eq!(pull.wakes_at(), Some(now + RESPONSE_TIMEOUT));
+            now += POLL_INTERVAL;
             assert!(pull.request("fencer", now).is_none(), "one request at a time");
             pull.message(now);
         }
         assert!(pull.request("fencer", now).is_some());
         assert_eq!(no_more(&mut pull, now), PullOutcome::Nothing);
         assert!(pull.request("fencer", now).is_none());
-        assert_eq!(pull.wakes_at(), Some(now + INTERVAL));
-        assert!(pull.request("fencer", now + INTERVAL).is_some());
+        assert_eq!(pull.wakes_at(), Some(now + POLL_INTERVAL));
+        assert!(pull.request("fencer", now + POLL_INTERVAL).is_some());
     }
 
-    /// Two requests without any answer mean that stream and consumer are to be looked after. report: B54
+    /// Two unanswered requests trigger a check of the stream and consumer. report: B54
     #[test]
     fn silence_is_noticed() {
         let now = Instant::now();
         let mut pull = asked(now);
-        let late = now + ANSWERED_WITHIN;
+        let late = now + RESPONSE_TIMEOUT;
         assert_eq!(pull.wakes_at(), Some(late));
         assert_eq!(pull.wake(late), PullOutcome::Nothing);
         assert!(pull.request("fencer", late).is_some());
-        assert_eq!(pull.wake(late + ANSWERED_WITHIN), PullOutcome::Gone);
+        assert_eq!(pull.wake(late + RESPONSE_TIMEOUT), PullOutcome::Gone);
     }
 }

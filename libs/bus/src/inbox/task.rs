@@ -17,30 +17,30 @@ use tracing::{debug, warn};
 use super::consumer::{PROGRESS, ensure_consumer};
 use super::pull::{Pull, PullOutcome};
 use super::tracker::{DeliveryTracker, Verdict};
-use super::{Delivery, InboxOptions, MOST_IN_FLIGHT};
+use super::{Delivery, InboxOptions, MAX_IN_FLIGHT};
 use crate::backlog::Backlog;
 use crate::connection::{Connection, subscribe};
 use crate::error::Result;
 use crate::records::RecordFeed;
 use crate::repeat::is_repetition;
 
-/// The pause after a message was dropped without an outcome: its handler broke off.
-const AFTER_BREAKING_OFF: Duration = Duration::from_secs(1);
-/// The first pause before stream and consumer are looked after again, when that failed; then doubled.
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-/// The longest such pause.
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-/// How long a closing inbox may take to give back what it has.
-const CLOSING: Duration = Duration::from_secs(1);
+/// The redelivery delay for a message that its handler dropped without an outcome.
+const ABANDONED_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The initial delay before retrying a failed setup of the stream and consumer. It doubles after that.
+const INITIAL_SETUP_DELAY: Duration = Duration::from_millis(250);
+/// The longest delay between setup attempts.
+const MAX_SETUP_DELAY: Duration = Duration::from_secs(2);
+/// How long a closing inbox may take to return its messages to the stream.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a handler says about a message.
+/// A handler's outcome for a message.
 #[derive(Debug)]
 pub(crate) enum Control {
-    /// It needs nothing more.
+    /// The message was handled.
     Done(MessageId),
-    /// It is to come again.
+    /// Redeliver the message after the delay.
     Later(MessageId, Duration),
-    /// It was dropped.
+    /// The message was dropped without an outcome.
     Abandoned(MessageId),
 }
 
@@ -58,9 +58,9 @@ type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 pub(super) struct InboxTask {
     connection: Connection,
     options: InboxOptions,
-    /// Commands and facts. What it drops comes from the stream, at the inbox's own pace.
+    /// Commands and facts. Messages that this backlog drops arrive later from the stream, at the inbox's pace.
     subjects: Backlog,
-    /// Records, which wait apart so that they never take a command's room.
+    /// Records, buffered separately so that they never crowd out commands.
     announced: Backlog,
     answers: Subscriber,
     deliver: mpsc::Sender<Delivery>,
@@ -97,7 +97,7 @@ impl InboxTask {
             tracker: DeliveryTracker::default(),
             progress,
             ensuring: None,
-            ensure_pause: FIRST_PAUSE,
+            ensure_pause: INITIAL_SETUP_DELAY,
             had_consumer: false,
             connection,
             options,
@@ -119,24 +119,24 @@ impl InboxTask {
         let mut disruptions = self.connection.disruptions.clone();
         while !stop.is_cancelled() {
             let wakes_at = self.pull.wakes_at();
-            let comes_again = self.tracker.wakes_at();
+            let redeliver_at = self.tracker.wakes_at();
             tokio::select! {
                 () = stop.cancelled() => {}
                 Some(control) = self.controls.recv() => self.take(control).await,
-                Some(message) = self.subjects.next() => self.hear_subject(&message),
-                Some(message) = self.announced.next() => self.hear_subject(&message),
-                Some(message) = self.answers.next() => self.hear_stream(message).await,
+                Some(message) = self.subjects.next() => self.on_subject_message(&message),
+                Some(message) = self.announced.next() => self.on_subject_message(&message),
+                Some(message) = self.answers.next() => self.on_pull_response(message).await,
                 ensured = pending_or(&mut self.ensuring) => self.ensured(ensured),
-                _ = self.progress.tick() => self.show_life().await,
+                _ = self.progress.tick() => self.send_progress_acks().await,
                 () = sleep_until(wakes_at.unwrap_or_else(Instant::now)), if wakes_at.is_some() => self.wake().await,
-                () = sleep_until(comes_again.unwrap_or_else(Instant::now)), if comes_again.is_some() => self.deliver_again(),
+                () = sleep_until(redeliver_at.unwrap_or_else(Instant::now)), if redeliver_at.is_some() => self.deliver_again(),
                 Ok(()) = disruptions.changed() => self.pull.reconnected(Instant::now()),
             }
         }
         self.close().await;
     }
 
-    /// Makes stream and consumer, after a pause.
+    /// Schedules setup of the stream and consumer after `pause`.
     fn ensure(&mut self, pause: Duration) {
         self.pull.stop();
         let ensured = ensure_consumer(self.connection.clone(), self.options.clone(), self.had_consumer);
@@ -150,24 +150,24 @@ impl InboxTask {
         match ensured {
             Ok(()) => {
                 self.had_consumer = true;
-                self.ensure_pause = FIRST_PAUSE;
+                self.ensure_pause = INITIAL_SETUP_DELAY;
                 self.pull.start(Instant::now());
             }
             Err(error) => {
                 let source = std::error::Error::source(&error)
                     .map(ToString::to_string)
                     .unwrap_or_default();
-                warn!(%error, source, "messages that are missed now come when the stream is back");
+                warn!(%error, source, "cannot set up the consumer; missed messages will arrive when the stream is available again");
                 self.ensure(self.ensure_pause);
-                self.ensure_pause = self.ensure_pause.saturating_mul(2).min(LONGEST_PAUSE);
+                self.ensure_pause = self.ensure_pause.saturating_mul(2).min(MAX_SETUP_DELAY);
             }
         }
     }
 
     async fn wake(&mut self) {
-        // What has come is read first: another request would add its batch to the one that waits in memory.
+        // Read buffered messages first. Another request would add its batch to the one already in memory.
         if let Some(Some(message)) = unconstrained(self.answers.next()).now_or_never() {
-            return self.hear_stream(message).await;
+            return self.on_pull_response(message).await;
         }
         let now = Instant::now();
         if self.pull.wake(now) == PullOutcome::Gone {
@@ -180,19 +180,19 @@ impl InboxTask {
                 .publish_with_reply(request.subject, request.reply, request.payload.into())
                 .await;
             if let Err(error) = sent {
-                debug!(%error, "could not ask for messages; it is tried again");
+                debug!(%error, "could not send a pull request; retrying");
             }
         }
     }
 
-    /// A message on its subject.
-    fn hear_subject(&mut self, message: &async_nats::Message) {
+    /// Handles a message received directly on its subject.
+    fn on_subject_message(&mut self, message: &async_nats::Message) {
         let size = message.payload.len();
         let first_copy = !is_repetition(message.headers.as_ref());
         let message = match decode(Some(&message.subject), &message.payload) {
             Ok(message) => message,
-            // The stream's copy, which comes once, is where this is reported.
-            Err(error) => return debug!(%error, subject = %message.subject, "ignored what is no message"),
+            // The warning is logged for the stream's copy, which arrives only once.
+            Err(error) => return debug!(%error, subject = %message.subject, "ignored a message that cannot be decoded"),
         };
         if self.options.record_feed && message.payload.kind() == Kind::Record {
             self.records.put(message.clone());
@@ -201,8 +201,8 @@ impl InboxTask {
             return;
         }
         let message = Arc::new(message);
-        // Without room for it the stream brings it once there is some.
-        let has_room = self.tracker.held() < MOST_IN_FLIGHT;
+        // If the inbox is full, the stream delivers the message later.
+        let has_room = self.tracker.held() < MAX_IN_FLIGHT;
         if has_room && self.tracker.copy(&message, size, None, Instant::now()) == Verdict::Deliver {
             self.deliver(message, false, first_copy);
         }
@@ -216,8 +216,8 @@ impl InboxTask {
             .any(|filter| filter.kind == kind && filter.name.is_none_or(|wanted| wanted == name))
     }
 
-    /// An answer to a request: a message of the stream, or a status.
-    async fn hear_stream(&mut self, message: async_nats::Message) {
+    /// Handles a response to a pull request: a stored message or a status.
+    async fn on_pull_response(&mut self, message: async_nats::Message) {
         let now = Instant::now();
         if let Some(status) = message.status {
             if self.pull.status(status, &message, now) == PullOutcome::Gone {
@@ -240,7 +240,7 @@ impl InboxTask {
         let info = match stored.info() {
             Ok(info) => info,
             Err(error) => {
-                warn!(%error, "the stream's message says not where it is from");
+                warn!(%error, "a stream message has no valid JetStream metadata");
                 return None;
             }
         };
@@ -255,8 +255,8 @@ impl InboxTask {
                 })
             }
             Err(error) => {
-                warn!(%error, subject = %stored.message.subject, "dropped what is no message of ours");
-                answer(&self.connection.client, reply, AckKind::Term).await;
+                warn!(%error, subject = %stored.message.subject, "dropped a message that cannot be decoded");
+                send_ack(&self.connection.client, reply, AckKind::Term).await;
                 None
             }
         }
@@ -269,11 +269,11 @@ impl InboxTask {
         {
             Verdict::Deliver => self.deliver(copy.message, copy.redelivered, false),
             Verdict::Held => {}
-            Verdict::Over => answer(&self.connection.client, copy.reply, AckKind::Ack).await,
+            Verdict::Over => send_ack(&self.connection.client, copy.reply, AckKind::Ack).await,
         }
     }
 
-    /// Delivers what was put off until now.
+    /// Redelivers the deferred messages that are due.
     fn deliver_again(&mut self) {
         while let Some(message) = self.tracker.due(Instant::now()) {
             self.deliver(message, true, false);
@@ -290,8 +290,8 @@ impl InboxTask {
             id,
         };
         if self.deliver.try_send(delivery).is_err() {
-            // Dropping it has given it back.
-            debug!("the handlers have no room for a message; it comes again");
+            // Dropping the delivery has scheduled its redelivery.
+            debug!("the delivery queue is full; the message will be redelivered");
         }
     }
 
@@ -300,16 +300,16 @@ impl InboxTask {
         let over = match control {
             Control::Done(id) => self.tracker.done(&id),
             Control::Later(id, delay) => self.tracker.later(&id, delay, now),
-            Control::Abandoned(id) => self.tracker.later(&id, AFTER_BREAKING_OFF, now),
+            Control::Abandoned(id) => self.tracker.later(&id, ABANDONED_RETRY_DELAY, now),
         };
         for reply in over {
-            answer(&self.connection.client, reply, AckKind::Ack).await;
+            send_ack(&self.connection.client, reply, AckKind::Ack).await;
         }
     }
 
-    async fn show_life(&mut self) {
+    async fn send_progress_acks(&mut self) {
         for reply in self.tracker.replies() {
-            answer(&self.connection.client, reply, AckKind::Progress).await;
+            send_ack(&self.connection.client, reply, AckKind::Progress).await;
         }
     }
 
@@ -317,27 +317,27 @@ impl InboxTask {
         while let Ok(control) = self.controls.try_recv() {
             self.take(control).await;
         }
-        for reply in self.tracker.give_all_back() {
-            answer(&self.connection.client, reply, AckKind::Nak(None)).await;
+        for reply in self.tracker.release_all() {
+            send_ack(&self.connection.client, reply, AckKind::Nak(None)).await;
         }
-        let last_words = async {
-            // What the server has sent already would otherwise be held up for the ack wait.
+        let nak_buffered = async {
+            // Messages that the server has already sent would otherwise be delayed by the ack wait.
             if self.answers.drain().await.is_ok() {
                 while let Some(message) = self.answers.next().await {
                     if let (Some(reply), None) = (message.reply, message.status) {
-                        answer(&self.connection.client, reply, AckKind::Nak(None)).await;
+                        send_ack(&self.connection.client, reply, AckKind::Nak(None)).await;
                     }
                 }
             }
             let _ = self.connection.client.flush().await;
         };
-        if timeout(CLOSING, last_words).await.is_err() {
-            debug!("closed without the bus having heard of it");
+        if timeout(CLOSE_TIMEOUT, nak_buffered).await.is_err() {
+            debug!("timed out returning messages to the stream on close");
         }
     }
 }
 
-/// The task's result, once; never when there is no task.
+/// Awaits the task and clears it. Never completes if there is no task.
 async fn pending_or<T>(task: &mut Option<Task<T>>) -> T {
     let Some(running) = task else {
         return std::future::pending().await;
@@ -347,8 +347,8 @@ async fn pending_or<T>(task: &mut Option<Task<T>>) -> T {
     result
 }
 
-async fn answer(client: &Client, reply: Subject, kind: AckKind) {
+async fn send_ack(client: &Client, reply: Subject, kind: AckKind) {
     if let Err(error) = client.publish(reply, kind.into()).await {
-        debug!(%error, "could not answer the stream; it delivers the message again");
+        debug!(%error, "could not send an acknowledgement; the stream will redeliver the message");
     }
 }

@@ -1,7 +1,7 @@
-//! Which messages are on their way, which were put off, which were handled: same id, first wins.
+//! Tracks in-flight, deferred and handled messages. Of several copies with the same id, the first wins.
 //!
-//! What is put off waits here and not in the stream, and no group's messages take the room of another's: a group that cannot be
-//! read, or that a client floods, costs the others nothing (PF-DUR-13).
+//! Deferred messages wait here rather than in the stream, and each group has its own quota, so an unreadable or flooded
+//! group does not affect the others (PF-DUR-13).
 
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -14,24 +14,24 @@ use tokio::time::Instant;
 
 use crate::backlog::SMALL;
 
-/// How many handled ids are remembered. The stream forgets an id after minutes, a run has some 50.
-const MOST_HANDLED: usize = 8192;
-/// How many messages of one group can be without an outcome at once: more than a run has under way. What is beyond that is told again by
-/// the program that waits for an answer to it.
-pub(super) const MOST_OF_A_GROUP: usize = 64;
-/// How many bytes of messages larger than [`SMALL`] can be without an outcome at once. What is beyond that is told again too.
-const MOST_BYTES: usize = 16 << 20;
-/// How long a message can be put off in all. By then the status writer has asked again for whatever the record still needs.
-const GIVE_UP: Duration = Duration::from_secs(60);
+/// How many handled ids are remembered. The stream forgets an id after minutes, and a run has about 50.
+const MAX_HANDLED_IDS: usize = 8192;
+/// How many messages of one group can be in flight, which is more than a run needs. Excess messages are dropped and
+/// resent by the component that awaits a response.
+pub(super) const MAX_PER_GROUP: usize = 64;
+/// The byte budget for in-flight messages larger than [`SMALL`]. Excess messages are also dropped and resent.
+const MAX_LARGE_BYTES: usize = 16 << 20;
+/// How long a message can be deferred in total. By then the status writer has resent whatever the record still needs.
+const DEFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What to do with a copy of a message.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It is the first: deliver it.
+    /// This is the first copy: deliver it.
     Deliver,
-    /// It is being handled, or was put off.
+    /// The message is being handled or is deferred.
     Held,
-    /// It has been handled, or there is no room for it: only acknowledge the stream's copy.
+    /// The message was already handled or exceeds a quota: only acknowledge the stream's copy.
     Over,
 }
 
@@ -39,25 +39,25 @@ pub(super) enum Verdict {
 #[derive(Debug)]
 struct Held {
     message: Arc<Message>,
-    /// What it takes of [`MOST_BYTES`].
+    /// The bytes counted against [`MAX_LARGE_BYTES`].
     bytes: usize,
-    /// Where to acknowledge the stream's copies that have come.
+    /// The reply subjects of the stream's copies received so far.
     replies: Vec<Subject>,
-    /// Which one it is in the order of arrival.
+    /// The arrival sequence number.
     number: u64,
     since: Instant,
-    /// Until when it is put off.
+    /// When a deferred message is due.
     until: Option<Instant>,
 }
 
-/// The memory of one inbox. It has no clock of its own and does nothing itself.
+/// The delivery state of one inbox. It reads no clock and does no I/O.
 #[derive(Debug, Default)]
 pub(super) struct DeliveryTracker {
     held: HashMap<MessageId, Held>,
-    of_group: HashMap<GroupKey, usize>,
-    /// What is put off, by the time at which it is to come again.
-    put_off: BTreeSet<(Instant, MessageId)>,
-    /// How much of [`MOST_BYTES`] is taken.
+    per_group: HashMap<GroupKey, usize>,
+    /// Deferred messages, ordered by due time.
+    deferred: BTreeSet<(Instant, MessageId)>,
+    /// How much of [`MAX_LARGE_BYTES`] is taken.
     bytes: usize,
     arrivals: u64,
     handled: HashSet<MessageId>,
@@ -70,12 +70,12 @@ impl DeliveryTracker {
         self.held.len()
     }
 
-    /// Where to send signs of life.
+    /// The reply subjects for progress acknowledgements.
     pub(super) fn replies(&self) -> Vec<Subject> {
         self.held.values().flat_map(|held| &held.replies).cloned().collect()
     }
 
-    /// A copy of `size` bytes came, from the stream when there is a `reply`.
+    /// Records a received copy of `size` bytes. `reply` is set if the copy came from the stream.
     pub(super) fn copy(
         &mut self,
         message: &Arc<Message>,
@@ -88,19 +88,20 @@ impl DeliveryTracker {
             return Verdict::Over;
         }
         if let Some(known) = self.held.get_mut(&id) {
-            // A stream that was made anew, or told long after, can have a message twice; each wants its answer.
+            // The stream can hold a message twice if it was recreated or the retry came late. Each copy needs an
+            // acknowledgement.
             known.replies.extend(reply);
             return Verdict::Held;
         }
         let bytes = if size > SMALL { size } else { 0 };
-        if self.bytes + bytes > MOST_BYTES {
+        if self.bytes + bytes > MAX_LARGE_BYTES {
             return Verdict::Over;
         }
-        let of_group = self.of_group.entry(message.about.group.clone()).or_default();
-        if *of_group >= MOST_OF_A_GROUP {
+        let per_group = self.per_group.entry(message.about.group.clone()).or_default();
+        if *per_group >= MAX_PER_GROUP {
             return Verdict::Over;
         }
-        *of_group += 1;
+        *per_group += 1;
         self.bytes += bytes;
         self.arrivals += 1;
         let held = Held {
@@ -115,25 +116,25 @@ impl DeliveryTracker {
         Verdict::Deliver
     }
 
-    /// The message was handled; gives where to say so.
+    /// Marks the message as handled and returns the subjects to acknowledge.
     pub(super) fn done(&mut self, id: &MessageId) -> Vec<Subject> {
         let Some(held) = self.held.remove(id) else {
             return Vec::new();
         };
         self.bytes -= held.bytes;
         let group = &held.message.about.group;
-        if let Some(of_group) = self.of_group.get_mut(group) {
-            *of_group = of_group.saturating_sub(1);
-            if *of_group == 0 {
-                self.of_group.remove(group);
+        if let Some(per_group) = self.per_group.get_mut(group) {
+            *per_group = per_group.saturating_sub(1);
+            if *per_group == 0 {
+                self.per_group.remove(group);
             }
         }
         if let Some(until) = held.until {
-            self.put_off.remove(&(until, id.clone()));
+            self.deferred.remove(&(until, id.clone()));
         }
         if self.handled.insert(id.clone()) {
             self.handled_in_order.push_back(id.clone());
-            if self.handled_in_order.len() > MOST_HANDLED
+            if self.handled_in_order.len() > MAX_HANDLED_IDS
                 && let Some(oldest) = self.handled_in_order.pop_front()
             {
                 self.handled.remove(&oldest);
@@ -142,8 +143,8 @@ impl DeliveryTracker {
         held.replies
     }
 
-    /// The message is to come again after `delay`. Of what is put off, only the latest message of each name about a group is kept, and none
-    /// for ever; gives where to acknowledge the others.
+    /// Defers the message by `delay`. Only the latest deferred message per group and name is kept, and only for a
+    /// limited time. Returns the subjects to acknowledge for the messages that are dropped.
     pub(super) fn later(&mut self, id: &MessageId, delay: Duration, now: Instant) -> Vec<Subject> {
         let Some(held) = self.held.get_mut(id) else {
             return Vec::new();
@@ -151,10 +152,10 @@ impl DeliveryTracker {
         let until = now + delay;
         held.until = Some(until);
         let (given_up, group) = (
-            now.duration_since(held.since) >= GIVE_UP,
+            now.duration_since(held.since) >= DEFER_TIMEOUT,
             held.message.about.group.clone(),
         );
-        self.put_off.insert((until, id.clone()));
+        self.deferred.insert((until, id.clone()));
         if given_up {
             return self.done(id);
         }
@@ -169,24 +170,24 @@ impl DeliveryTracker {
         alike.iter().flat_map(|(_, older)| self.done(older)).collect()
     }
 
-    /// When the next message that was put off is to come again.
+    /// When the next deferred message is due.
     pub(super) fn wakes_at(&self) -> Option<Instant> {
-        self.put_off.first().map(|(until, _)| *until)
+        self.deferred.first().map(|(until, _)| *until)
     }
 
-    /// A message that was put off until now.
+    /// Takes the next deferred message that is due.
     pub(super) fn due(&mut self, now: Instant) -> Option<Arc<Message>> {
         self.wakes_at().filter(|until| *until <= now)?;
-        let (_, id) = self.put_off.pop_first()?;
+        let (_, id) = self.deferred.pop_first()?;
         let held = self.held.get_mut(&id)?;
         held.until = None;
         Some(Arc::clone(&held.message))
     }
 
-    /// Nothing is on its way any more; gives where to say so.
-    pub(super) fn give_all_back(&mut self) -> Vec<Subject> {
-        self.put_off.clear();
-        self.of_group.clear();
+    /// Releases all in-flight messages and returns their reply subjects.
+    pub(super) fn release_all(&mut self) -> Vec<Subject> {
+        self.deferred.clear();
+        self.per_group.clear();
         self.bytes = 0;
         self.held.drain().flat_map(|(_, held)| held.replies).collect()
     }
@@ -232,7 +233,8 @@ mod tests {
         assert_eq!(tracker.copy(&second, 500, None, now), Verdict::Deliver);
     }
 
-    /// A message that was put off comes back when its time is over, whatever copies of it come before, and is given up in the end.
+    /// A deferred message is redelivered when due, regardless of copies that arrive earlier, and is eventually given
+    /// up.
     #[test]
     fn what_is_put_off_comes_back() {
         let (mut tracker, mut now) = (DeliveryTracker::default(), Instant::now());
@@ -261,8 +263,9 @@ mod tests {
         assert_eq!(times, 31, "60 s");
     }
 
-    /// Facts of a group that the program cannot handle yet do not pile up: the latest of each name is kept. What is said of one group has a
-    /// bound, and takes no room of another one. spec: X-ORD-01, PF-DUR-13
+    /// Facts that cannot be handled yet do not pile up: only the latest of each name is kept. Each group has its own
+    /// quota.
+    /// spec: X-ORD-01, PF-DUR-13
     #[test]
     fn no_group_takes_the_room_of_another() {
         let (mut tracker, now) = (DeliveryTracker::default(), Instant::now());
@@ -279,35 +282,35 @@ mod tests {
             .iter()
             .filter(|message| tracker.copy(message, 500, None, now) == Verdict::Deliver)
             .count();
-        assert_eq!(taken, MOST_OF_A_GROUP);
+        assert_eq!(taken, MAX_PER_GROUP);
         assert_eq!(tracker.copy(&message("orders", 2000), 500, None, now), Verdict::Deliver);
         tracker.done(&flood[0].id());
         assert_eq!(tracker.copy(&flood[999], 500, None, now), Verdict::Deliver);
     }
 
-    /// The memory of handled messages has an end.
+    /// The set of handled ids is bounded.
     #[test]
     fn the_memory_is_bounded() {
         let (mut tracker, now) = (DeliveryTracker::default(), Instant::now());
-        for attempt in 0..=u64::try_from(MOST_HANDLED).unwrap() {
+        for attempt in 0..=u64::try_from(MAX_HANDLED_IDS).unwrap() {
             let message = message("orders", attempt);
             tracker.copy(&message, 500, None, now);
             tracker.done(&message.id());
         }
-        assert_eq!(tracker.handled.len(), MOST_HANDLED);
+        assert_eq!(tracker.handled.len(), MAX_HANDLED_IDS);
         assert_eq!(tracker.copy(&message("orders", 0), 500, None, now), Verdict::Deliver);
         assert_eq!(tracker.copy(&message("orders", 1), 500, None, now), Verdict::Over);
     }
 
-    /// Large messages are held up to a number of bytes, which is free again when they are handled. Small ones find room beside them.
+    /// Large messages share a byte budget that is freed when they are handled. Small messages do not count against it.
     #[test]
     fn large_messages_take_no_room_of_small_ones() {
         let (mut tracker, now) = (DeliveryTracker::default(), Instant::now());
         let [first, second, small] = [1, 2, 3].map(|attempt| message("orders", attempt));
-        assert_eq!(tracker.copy(&first, MOST_BYTES, None, now), Verdict::Deliver);
+        assert_eq!(tracker.copy(&first, MAX_LARGE_BYTES, None, now), Verdict::Deliver);
         assert_eq!(tracker.copy(&second, SMALL + 1, None, now), Verdict::Over);
         assert_eq!(tracker.copy(&small, SMALL, None, now), Verdict::Deliver);
         tracker.done(&first.id());
-        assert_eq!(tracker.copy(&second, MOST_BYTES, None, now), Verdict::Deliver);
+        assert_eq!(tracker.copy(&second, MAX_LARGE_BYTES, None, now), Verdict::Deliver);
     }
 }

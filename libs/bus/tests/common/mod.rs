@@ -1,4 +1,4 @@
-//! What the tests of the bus share: a lab of three servers, messages, and inboxes that can be killed.
+//! Shared fixtures for the bus tests: a three-server lab, messages, and inboxes that can be killed.
 
 #![allow(dead_code, reason = "every test binary uses a part of it")]
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
@@ -56,7 +56,7 @@ pub(crate) async fn lab(hint: &str) -> Lab {
     lab_with(LabOptions::for_test(hint)).await
 }
 
-/// Three NATS servers that are set up in some way of their own.
+/// Three NATS servers with custom options.
 pub(crate) async fn lab_with(options: LabOptions) -> Lab {
     let _ = tracing_subscriber::fmt()
         .with_max_level(tracing::Level::INFO)
@@ -70,7 +70,7 @@ pub(crate) async fn connection(lab: &Lab, name: &str) -> Connection {
     connect_to(lab.nats_urls(), name).await
 }
 
-/// A connection to those servers.
+/// Connects to the given servers.
 pub(crate) async fn connect_to(urls: Vec<String>, name: &str) -> Connection {
     let options = BusOptions {
         urls,
@@ -83,7 +83,7 @@ pub(crate) async fn connect_to(urls: Vec<String>, name: &str) -> Connection {
     connection
 }
 
-/// A speaker whose stream is there.
+/// Creates the stream and returns a publisher for it.
 pub(crate) async fn speaker(lab: &Lab) -> (Connection, NatsBus<TestClock>) {
     let connection = connection(lab, "status-writer").await;
     until_ok("the stream is made", || ensure_stream(&connection)).await;
@@ -104,7 +104,7 @@ pub(crate) fn run_of(group: &str, revision: u64) -> RunRef {
     }
 }
 
-/// The one run of a group; no two groups share it.
+/// A run id that is unique to the group.
 pub(crate) fn run_id(group: &str) -> RunId {
     let number = group.bytes().fold(0_u64, |number, byte| {
         number.wrapping_mul(31).wrapping_add(u64::from(byte))
@@ -114,7 +114,7 @@ pub(crate) fn run_id(group: &str) -> RunId {
         .expect("a UUID")
 }
 
-/// A group, with a run at that revision when there is one.
+/// A group that has a run at `revision`, if one is given.
 pub(crate) fn group(name: &str, revision: Option<u64>) -> Group {
     let about = run_of(name, revision.unwrap_or_default());
     let run = serde_json::json!({
@@ -145,7 +145,7 @@ pub(crate) fn group(name: &str, revision: Option<u64>) -> Group {
             write_lease: WriteLeaseSpec { enabled: false },
             split_brain_policy: bloodraven_types::group::SplitBrainPolicySpec::default(),
             replication: bloodraven_types::group::ReplicationSpec::default(),
-            durability: bloodraven_types::words::Durability::Async,
+            durability: bloodraven_types::enums::Durability::Async,
             semi_sync: bloodraven_types::group::SemiSyncSpec::default(),
             clone_timeout: ConfigDuration::seconds(3600),
             connection_drain_timeout: ConfigDuration::seconds(30),
@@ -159,7 +159,7 @@ pub(crate) fn group(name: &str, revision: Option<u64>) -> Group {
     }
 }
 
-/// Some command, each time another one: the same words said again are kept once.
+/// Returns a different command on each call, because the stream stores identical repeats only once.
 pub(crate) fn command() -> Command {
     static SAID: AtomicI64 = AtomicI64::new(0);
     Command::ProbeGrant(ProbeGrant {
@@ -171,7 +171,7 @@ pub(crate) fn command() -> Command {
     })
 }
 
-/// Listens to all commands.
+/// Inbox options that subscribe to the commands of `command`.
 pub(crate) fn options(durable: &str) -> InboxOptions {
     InboxOptions {
         durable: durable.to_owned(),
@@ -181,7 +181,7 @@ pub(crate) fn options(durable: &str) -> InboxOptions {
     }
 }
 
-/// What a handler did, in the order it did it.
+/// A handler's actions, in order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Journal(Arc<Mutex<Vec<Entry>>>);
 
@@ -190,7 +190,7 @@ pub(crate) struct Entry {
     pub(crate) replica: &'static str,
     pub(crate) group: String,
     pub(crate) attempt: u64,
-    /// False when it begins, true when it ends.
+    /// `false` when handling starts, `true` when it finishes.
     pub(crate) ended: bool,
     pub(crate) redelivered: bool,
 }
@@ -212,7 +212,7 @@ impl Journal {
         self.0.lock().expect("no writer panicked").clone()
     }
 
-    /// The attempts of a group that were begun, in order.
+    /// The attempts for a group whose handling has started, in order.
     pub(crate) fn begun(&self, group: &str) -> Vec<u64> {
         let entries = self.entries();
         entries
@@ -227,7 +227,7 @@ impl Journal {
     }
 }
 
-/// Writes down what it handles and takes some time for it.
+/// A handler that records each delivery and spends `takes` on it.
 #[derive(Clone, Debug)]
 pub(crate) struct Writer {
     pub(crate) replica: &'static str,
@@ -244,8 +244,7 @@ impl Writer {
     }
 }
 
-/// A process of its own as far as the bus can see: when it is killed its tasks stop where they are and its connection
-/// breaks, without a last word.
+/// Looks like a separate process to the bus: killing it stops its tasks and drops its connection without cleanup.
 #[derive(Debug)]
 pub(crate) struct Replica {
     runtime: Option<Runtime>,
@@ -309,7 +308,7 @@ pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// Repeats a call until it succeeds.
+/// Retries a call until it succeeds.
 pub(crate) async fn until_ok<T, E: std::error::Error, F: Future<Output = Result<T, E>>>(
     what: &str,
     mut call: impl FnMut() -> F,
@@ -324,8 +323,8 @@ pub(crate) async fn until_ok<T, E: std::error::Error, F: Future<Output = Result<
     }
 }
 
-/// Waits until the consumer is there, on every server: one that is deleted while the servers still agree on its beginning can leave
-/// JetStream without an answer to anything about it.
+/// Waits until the consumer exists on every server. Deleting it while its creation is still replicating can leave
+/// JetStream unable to respond to any request about it.
 pub(crate) async fn until_consumer(connection: &Connection, durable: &str) {
     until_ok("the consumer is made", || async {
         let stream = connection

@@ -1,4 +1,4 @@
-//! What the adapter does besides takeovers, on each engine.
+//! The adapter's commands other than takeovers, on each engine.
 
 use bloodraven_cache::{CacheOptions, RedisCache};
 use bloodraven_lab::CacheProgram::{self, Valkey};
@@ -10,7 +10,7 @@ fn engines() -> [CacheProgram; 2] {
     [Valkey, CacheProgram::any_dragonfly()]
 }
 
-/// Ordinary clients of a master and of a replica are disconnected, and replication goes on. report: B67
+/// Ordinary clients of a master and of a replica are disconnected, and replication continues. report: B67
 #[tokio::test]
 async fn clients_are_disconnected() -> TestResult {
     for program in engines() {
@@ -78,7 +78,7 @@ async fn a_reconnected_replica_takes_over() -> TestResult {
     Ok(())
 }
 
-/// An ACL user logs in by name and is given only to a server without replication credentials of its own.
+/// The adapter logs in as an ACL user, and sets it for replication only on a server without its own credentials.
 #[tokio::test]
 async fn a_replication_account_is_not_overwritten() -> TestResult {
     let caches = Caches::up("acl", Valkey).await?;

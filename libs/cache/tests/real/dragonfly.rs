@@ -1,5 +1,5 @@
-//! Dragonfly's takeover, with everything that was recorded of it going wrong: on the stand-in, and what needs no fault of the
-//! stand-in's own on the real server too (`dragonfly_real`).
+//! Dragonfly's takeover and its recorded failure modes, on the stand-in. `dragonfly_real` repeats on a real server the
+//! cases that need no injected fault.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ async fn set(caches: &Caches, site: &str, key: &str, value: &str) -> TestResult 
     caches.ask::<()>(site, &["CONFIG", "SET", key, value]).await
 }
 
-/// The replica is asked in whole seconds, takes over with everything, and the old master's process ends by itself.
+/// The replica takes over with all data, and the old master exits on its own.
 /// spec: PF-DFY-03
 #[tokio::test]
 async fn the_replica_takes_over() -> TestResult {
@@ -48,7 +48,8 @@ pub(crate) async fn takes_over(program: CacheProgram) -> TestResult {
     Ok(())
 }
 
-/// `+OK` of a master means nothing, so a target that leads already is not asked. spec: PF-DFY-04
+/// A master replies `+OK` without doing anything, so no takeover is sent to a target that is already master.
+/// spec: PF-DFY-04
 #[tokio::test]
 async fn a_master_is_not_asked() -> TestResult {
     asks_no_master(StandIn).await
@@ -64,7 +65,7 @@ pub(crate) async fn asks_no_master(program: CacheProgram) -> TestResult {
     Ok(())
 }
 
-/// An answer that is lost, never comes or comes too late is no success, and nothing is sent a second time. report: B64
+/// A lost, missing or late reply leaves the takeover unconfirmed, and the command is not resent. report: B64
 #[tokio::test]
 async fn an_answer_that_was_not_heard_is_no_success() -> TestResult {
     for (manner, leads) in [("unheard", true), ("never", false), ("late:6000", true)] {
@@ -82,7 +83,7 @@ async fn an_answer_that_was_not_heard_is_no_success() -> TestResult {
             began.elapsed()
         );
         if leads {
-            // It had succeeded: the old master is gone, whatever was heard of it.
+            // The takeover did succeed, so the old master exits regardless of the reply.
             caches.ends("iad").await?;
         } else {
             assert!(caches.cache.observe(&caches.address("iad")).await?.is_master());
@@ -91,7 +92,7 @@ async fn an_answer_that_was_not_heard_is_no_success() -> TestResult {
     Ok(())
 }
 
-/// A slow takeover is waited for, and its clients are told to wait meanwhile.
+/// The adapter waits for a slow takeover, during which the master reports that it is loading.
 #[tokio::test]
 async fn a_slow_takeover_is_waited_for() -> TestResult {
     let caches = Caches::up("df-slow", StandIn).await?;
@@ -102,7 +103,7 @@ async fn a_slow_takeover_is_waited_for() -> TestResult {
         let takeover = caches.takeover(5);
         let asked = caches.cache.take_over(&takeover);
         let looked = async {
-            // Locked: it says that it is loading, and answers a ping all the same.
+            // The locked master reports that it is loading, although it still responds to a ping.
             let began = Instant::now();
             loop {
                 let seen = caches.cache.observe(&caches.address("iad")).await;
@@ -112,7 +113,7 @@ async fn a_slow_takeover_is_waited_for() -> TestResult {
                 assert!(began.elapsed() < DELAY, "the master is not locked: {seen:?}");
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
-            // The promoting one answers nothing about its role before it is over (report B65).
+            // The replica does not report its role until the takeover completes (report B65).
             let error = caches.cache.observe(&caches.address("pdx")).await;
             assert!(
                 error.is_ok() || matches!(error, Err(CacheError::Silent { .. })),
@@ -127,7 +128,7 @@ async fn a_slow_takeover_is_waited_for() -> TestResult {
     caches.ends("iad").await
 }
 
-/// A client that does not read makes the takeover fail after its whole time; the old master serves again.
+/// A client that does not read its replies makes the takeover time out, and the old master resumes serving.
 #[tokio::test]
 async fn a_client_that_does_not_read_makes_it_fail() -> TestResult {
     let caches = Caches::up("df-stuck", StandIn).await?;
@@ -141,7 +142,7 @@ async fn a_client_that_does_not_read_makes_it_fail() -> TestResult {
     caches.follows("pdx", "iad").await
 }
 
-/// Danger A: a frozen master executes the request when it thaws, long after the replica gave it up: then there is none.
+/// Danger A: a frozen master executes the takeover when it resumes, after the replica gave up, which leaves no master.
 #[tokio::test]
 async fn a_frozen_master_obeys_when_it_thaws() -> TestResult {
     obeys_when_it_thaws(StandIn).await
@@ -166,7 +167,8 @@ pub(crate) async fn obeys_when_it_thaws(program: CacheProgram) -> TestResult {
     Ok(())
 }
 
-/// Danger B: a replica that was set free meanwhile leaves two masters, since the thawed one drops the request.
+/// Danger B: promoting the replica while the master is frozen leaves two masters, because the resumed master drops the
+/// takeover.
 #[tokio::test]
 async fn a_replica_set_free_meanwhile_leaves_two_masters() -> TestResult {
     leaves_two_masters(StandIn).await
@@ -184,10 +186,11 @@ pub(crate) async fn leaves_two_masters(program: CacheProgram) -> TestResult {
     if program == StandIn {
         caches.is_asked_to_take_over("pdx").await?;
     } else {
-        // A real one does not say that it has begun. Were this too short, the next look would fail.
+        // A real server does not signal the start of the takeover. If this pause were too short, the next check would
+        // fail.
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    // It waits behind the takeover and is carried out all the same, long after this client gave it up.
+    // The command queues behind the takeover and still runs, long after this client timed out.
     let error = caches.cache.lead(&caches.address("pdx")).await.unwrap_err();
     assert!(matches!(error, CacheError::Silent { .. }), "{error}");
     assert!(asked.await?.unwrap_err().contains("Operation canceled"));
@@ -202,7 +205,7 @@ pub(crate) async fn leaves_two_masters(program: CacheProgram) -> TestResult {
     Ok(())
 }
 
-/// Danger C: an old master that is started again loads its last snapshot and takes writes.
+/// Danger C: a restarted old master loads its last snapshot and accepts writes.
 #[tokio::test]
 async fn an_old_master_comes_back_with_old_data() -> TestResult {
     comes_back_with_old_data(StandIn).await

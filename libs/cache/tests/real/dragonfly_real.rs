@@ -1,5 +1,5 @@
-//! The same takeovers on the real Dragonfly. `cargo xtask test` runs these where BLOODRAVEN_DRAGONFLY names a server, and names
-//! them as skipped where it does not.
+//! The same takeovers on a real Dragonfly. `cargo xtask test` runs them if `BLOODRAVEN_DRAGONFLY` names a server, and
+//! otherwise lists them as skipped.
 
 use bloodraven_lab::{CacheProgram, DRAGONFLY_VARIABLE};
 
@@ -11,35 +11,35 @@ fn server() -> TestResult<CacheProgram> {
     CacheProgram::real_dragonfly().ok_or_else(|| format!("{DRAGONFLY_VARIABLE} names no Dragonfly server").into())
 }
 
-/// The replica takes over with everything, and the old process ends. spec: PF-DFY-03
+/// The replica takes over with all data, and the old master exits. spec: PF-DFY-03
 #[tokio::test]
 #[ignore = "needs a Dragonfly server: name one by BLOODRAVEN_DRAGONFLY"]
 async fn real_dragonfly_takes_over() -> TestResult {
     dragonfly::takes_over(server()?).await
 }
 
-/// `+OK` of a master means nothing. spec: PF-DFY-04
+/// No takeover is sent to a master, whose `+OK` would be meaningless. spec: PF-DFY-04
 #[tokio::test]
 #[ignore = "needs a Dragonfly server: name one by BLOODRAVEN_DRAGONFLY"]
 async fn real_dragonfly_is_not_asked_as_a_master() -> TestResult {
     dragonfly::asks_no_master(server()?).await
 }
 
-/// Danger A.
+/// Danger A: a frozen master executes an abandoned takeover when it resumes.
 #[tokio::test]
 #[ignore = "needs a Dragonfly server: name one by BLOODRAVEN_DRAGONFLY"]
 async fn real_dragonfly_obeys_when_it_thaws() -> TestResult {
     dragonfly::obeys_when_it_thaws(server()?).await
 }
 
-/// Danger B.
+/// Danger B: promoting the replica while the master is frozen leaves two masters.
 #[tokio::test]
 #[ignore = "needs a Dragonfly server: name one by BLOODRAVEN_DRAGONFLY"]
 async fn real_dragonfly_leaves_two_masters() -> TestResult {
     dragonfly::leaves_two_masters(server()?).await
 }
 
-/// Danger C.
+/// Danger C: a restarted old master serves its last snapshot.
 #[tokio::test]
 #[ignore = "needs a Dragonfly server: name one by BLOODRAVEN_DRAGONFLY"]
 async fn real_dragonfly_comes_back_with_old_data() -> TestResult {
@@ -53,7 +53,7 @@ async fn real_dragonfly_keeps_its_data() -> TestResult {
     dragonfly::keeps_its_data(server()?).await
 }
 
-/// The transcript that the stand-in is held to has the replies of the real server.
+/// The real server gives the replies in the transcript against which the stand-in is checked.
 #[tokio::test]
 #[ignore = "needs a Dragonfly server: name one by BLOODRAVEN_DRAGONFLY"]
 async fn real_dragonfly_replies_as_recorded() -> TestResult {

@@ -1,4 +1,4 @@
-//! What the tests share: cache servers of a lab, reached as the controllers reach them.
+//! Shared fixture: a lab's cache servers, accessed through the controllers' adapter.
 
 use std::error::Error;
 use std::time::{Duration, Instant};
@@ -11,10 +11,10 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, FromRedisValue, cmd};
 use secrecy::SecretString;
 
-/// What a test returns.
+/// The result of a test.
 pub(crate) type TestResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
-/// How long something may take that follows by itself.
+/// Timeout for an automatic change to become visible.
 const SOON: Duration = Duration::from_secs(15);
 
 /// Cache servers, and the adapter.
@@ -24,7 +24,7 @@ pub(crate) struct Caches {
 }
 
 impl Caches {
-    /// One server a site, the first the master, all others following it.
+    /// Starts one server for each site. The first is the master and the others are its replicas.
     pub(crate) async fn up(hint: &str, program: CacheProgram) -> TestResult<Self> {
         let lab = Lab::up(LabOptions::for_test(hint).with_cache(program)).await?;
         let passwords = passwords(None, &lab.credentials().valkey.password);
@@ -69,7 +69,7 @@ impl Caches {
         }
     }
 
-    /// Waits until a look shows something.
+    /// Polls a site until `holds` is true of the observation.
     pub(crate) async fn sees(
         &self,
         site: &str,
@@ -100,7 +100,7 @@ impl Caches {
         .map(drop)
     }
 
-    /// Waits until a server's process is over: a taken-over Dragonfly ends after its answer.
+    /// Waits until a server has exited, as a Dragonfly master does after a takeover.
     pub(crate) async fn ends(&self, site: &str) -> TestResult {
         let started = Instant::now();
         while self.lab.process_state(&Self::process(site))? != ProcessState::Stopped {
@@ -112,7 +112,7 @@ impl Caches {
         Ok(())
     }
 
-    /// Waits until a stand-in's log tells of a takeover that it was asked for.
+    /// Waits until a stand-in has logged a takeover request.
     pub(crate) async fn is_asked_to_take_over(&self, site: &str) -> TestResult {
         let mut nodes = self.lab.valkey_nodes().iter();
         let node = nodes.find(|node| node.site == site).ok_or("no such cache")?;
@@ -135,19 +135,19 @@ impl Caches {
             address.host,
             address.port
         );
-        // A command of a test may be one that takes long to be answered.
+        // Some test commands take a long time to complete.
         let config = AsyncConnectionConfig::new().set_response_timeout(Some(Duration::from_secs(60)));
         let client = Client::open(url)?;
         Ok(client.get_multiplexed_async_connection_with_config(&config).await?)
     }
 
-    /// One command of a client of its own.
+    /// Runs one command on a new connection.
     pub(crate) async fn ask<T: FromRedisValue>(&self, site: &str, words: &[&str]) -> TestResult<T> {
         let mut connection = self.client(site).await?;
         ask(&mut connection, words).await
     }
 
-    /// Writes numbered keys and says how many.
+    /// Writes `count` numbered keys.
     pub(crate) async fn write_keys(&self, site: &str, count: u32) -> TestResult {
         let mut connection = self.client(site).await?;
         for number in 0..count {
@@ -158,7 +158,7 @@ impl Caches {
     }
 }
 
-/// One command.
+/// Runs one command.
 pub(crate) async fn ask<T: FromRedisValue>(connection: &mut MultiplexedConnection, words: &[&str]) -> TestResult<T> {
     let mut words = words.iter();
     let mut command = cmd(words.next().ok_or("no command")?);

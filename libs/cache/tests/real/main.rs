@@ -1,4 +1,4 @@
-//! The adapter on real servers: Valkey from Debian, the stand-in for Dragonfly, and the real Dragonfly where one is named.
+//! The adapter on real servers: Valkey from Debian, the Dragonfly stand-in, and a real Dragonfly if one is configured.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod commands;

@@ -1,4 +1,4 @@
-//! Encrypted connections: a trusted server is talked to, any other is not.
+//! TLS connections: the adapter connects only to a trusted server.
 
 use std::process::Command;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::fixture::{TestResult, group, passwords};
 
-/// Runs openssl in a folder.
+/// Runs openssl in a directory.
 fn openssl(folder: &std::path::Path, arguments: &str) -> TestResult {
     let output = Command::new("openssl")
         .current_dir(folder)
@@ -22,8 +22,9 @@ fn openssl(folder: &std::path::Path, arguments: &str) -> TestResult {
     Err(String::from_utf8_lossy(&output.stderr).into_owned().into())
 }
 
-/// A certificate whose authority is trusted and that names the host is talked to; one of another authority is not, and a
-/// server that requires a client certificate gets one. spec: X-VK-01
+/// The adapter accepts a server certificate only from the trusted CA, and presents a client certificate to a server
+/// that requires one.
+/// spec: X-VK-01
 #[tokio::test]
 async fn only_a_trusted_server_is_talked_to() -> TestResult {
     let folder = tempfile::tempdir()?;
@@ -78,7 +79,7 @@ async fn only_a_trusted_server_is_talked_to() -> TestResult {
     Ok(())
 }
 
-/// A server that speaks TLS before one that does not: what a sidecar or a load balancer does.
+/// Starts a proxy that terminates TLS in front of a plaintext server, as a sidecar or load balancer does.
 async fn relay(folder: &std::path::Path, to: std::net::SocketAddr) -> TestResult<u16> {
     use rustls::pki_types::pem::PemObject;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};

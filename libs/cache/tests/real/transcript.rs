@@ -1,6 +1,7 @@
 //! Holds the stand-in to the replies of a real Dragonfly.
 //!
-//! `dragonfly.transcript` has the commands, each followed by the reply that the real server gave. Both servers must reproduce the file.
+//! `dragonfly.transcript` has the commands, each followed by the reply that the real server gave. Both servers must
+//! reproduce the file.
 //!
 //! ```text
 //! iad> COMMAND               send on the connection to that site; iad/2 is a second connection
@@ -60,7 +61,7 @@ async fn the_stand_in_replies_like_dragonfly() -> TestResult {
     first_difference(&replay(CacheProgram::StandIn).await?).map_or(Ok(()), |difference| Err(difference.into()))
 }
 
-/// Fails if this real server replies otherwise than recorded, and then saves its replies.
+/// Fails if this real server's replies differ from the recording, and then saves them.
 pub(crate) async fn verify_recording(program: CacheProgram) -> TestResult {
     let actual = replay(program).await?;
     let Some(difference) = first_difference(&actual) else {
@@ -231,7 +232,7 @@ impl Session {
         format!("<id {}>", number + 1)
     }
 
-    /// Replaces what differs from lab to lab.
+    /// Masks values that differ from lab to lab.
     fn mask(&self, line: &str) -> String {
         let mut line = line.replace(&self.caches.lab.credentials().valkey.password, "<password>");
         for site in SITES {
@@ -243,7 +244,7 @@ impl Session {
     }
 }
 
-/// The named connections and the link to the master, by the fields that tell replication from applications.
+/// The named connections and the link to the master, reduced to the fields that distinguish replication from clients.
 fn clients(list: &str) -> Vec<String> {
     let describe = |line| {
         let is_link = select(line, ' ', &["flags"]).contains('M');

@@ -1,4 +1,4 @@
-//! A real Valkey: the coordinated handover and what can go wrong with it.
+//! The coordinated handover on a real Valkey, and its failure modes.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::fixture::{Caches, TestResult, ask};
 
-/// A Valkey says what it is, what it does and how far it is, and two servers of one history can be compared.
+/// An observation has a Valkey's engine, role and offset, and a master and its replica share a replication id.
 /// spec: X-VK-01
 #[tokio::test]
 async fn a_valkey_is_looked_at() -> TestResult {
@@ -26,7 +26,7 @@ async fn a_valkey_is_looked_at() -> TestResult {
     Ok(())
 }
 
-/// Sessions in another database than the first are as much worth as any other: a server that has only those is not empty.
+/// Keys in every database are counted, so a server whose sessions are all outside database 0 does not look empty.
 /// spec: X-CCH-01
 #[tokio::test]
 async fn keys_of_every_database_are_seen() -> TestResult {
@@ -40,7 +40,7 @@ async fn keys_of_every_database_are_seen() -> TestResult {
     Ok(())
 }
 
-/// A handover loses no write that was acknowledged, the old master stays as a replica, and it takes little over a second.
+/// A handover loses no acknowledged write, takes under three seconds, and turns the old master into a replica.
 /// spec: X-VK-01
 #[tokio::test]
 async fn a_handover_loses_nothing() -> TestResult {
@@ -73,8 +73,9 @@ async fn a_handover_loses_nothing() -> TestResult {
     caches.follows("iad", "pdx").await
 }
 
-/// Clients' writes are held while the primary waits for its replica's acknowledgement, which comes once a second by itself: half
-/// a second in the middle. It is asked for, so that most handovers take a small part of that. spec: X-VK-01
+/// The median handover takes under 150 ms because the adapter requests the replica's acknowledgement. Otherwise writes
+/// would be held until the once-a-second acknowledgement, half a second on average.
+/// spec: X-VK-01
 #[tokio::test]
 async fn a_handover_does_not_wait_for_the_replicas_second() -> TestResult {
     let caches = Caches::up("vk-fast", Valkey).await?;
@@ -100,8 +101,9 @@ async fn a_handover_does_not_wait_for_the_replicas_second() -> TestResult {
     Ok(())
 }
 
-/// A primary that was never a replica does not know the password with which it is to follow: it is told, since it would take its
-/// role back without a word. spec: X-VK-01
+/// A master that was never a replica gets the replication password before the handover, without which it would silently
+/// take its role back.
+/// spec: X-VK-01
 #[tokio::test]
 async fn a_primary_learns_the_password_before_it_hands_over() -> TestResult {
     let caches = Caches::up("vk-auth", Valkey).await?;
@@ -110,12 +112,12 @@ async fn a_primary_learns_the_password_before_it_hands_over() -> TestResult {
     caches.follows("iad", "pdx").await
 }
 
-/// A frozen target is given up: the source leads again, and nothing is said of a success. spec: PF-DFY-04
+/// A handover to a frozen target fails, and the source is master again. spec: PF-DFY-04
 #[tokio::test]
 async fn a_frozen_target_is_given_up() -> TestResult {
     let caches = Caches::up("vk-frozen", Valkey).await?;
     let mut target = caches.client("pdx").await?;
-    // The target answers looks, but reads nothing of what its master sends: it is busy with a script.
+    // Keep the target busy with a script, so that it responds to probes but reads nothing from its master.
     let busy = tokio::spawn(async move {
         let script = "local t = redis.call('TIME')[1] + 6 while redis.call('TIME')[1] + 0 < t do end return 1";
         let _: TestResult<i64> = ask(&mut target, &["EVAL_RO", script, "0"]).await;
@@ -135,8 +137,9 @@ async fn a_frozen_target_is_given_up() -> TestResult {
     Ok(())
 }
 
-/// A primary lets no replica connect while it hands over. One that has lost its target is told to give up, and does not hold writes for the
-/// whole budget. spec: PF-DFY-04
+/// A handover whose target disconnects is aborted instead of holding writes for the whole timeout, because a master
+/// lets no replica reconnect during a handover.
+/// spec: PF-DFY-04
 #[tokio::test]
 async fn a_target_that_loses_its_connection_is_given_up() -> TestResult {
     let caches = Caches::up("vk-dropped", Valkey).await?;
@@ -166,7 +169,7 @@ async fn a_target_that_loses_its_connection_is_given_up() -> TestResult {
     Ok(())
 }
 
-/// Nothing is asked of a pair whose roles are others, or of a target that leads already. spec: PF-DFY-05
+/// No takeover is sent if the roles are reversed or the target is already master. spec: PF-DFY-05
 #[tokio::test]
 async fn other_roles_are_not_taken_over() -> TestResult {
     let caches = Caches::up("vk-roles", Valkey).await?;
@@ -177,13 +180,13 @@ async fn other_roles_are_not_taken_over() -> TestResult {
     caches.cache.lead(&caches.address("pdx")).await?;
     let error = caches.cache.take_over(&caches.takeover(2)).await.unwrap_err();
     assert!(
-        matches!(&error, TakeoverError::NotSent { reason } if reason.contains("master already")),
+        matches!(&error, TakeoverError::NotSent { reason } if reason.contains("already a master")),
         "{error}"
     );
     Ok(())
 }
 
-/// Clients of a demoted server are cut, and the adapter's own connection is not. report: B67
+/// A server's clients are disconnected, while the adapter and replication keep working. report: B67
 #[tokio::test]
 async fn clients_are_cut() -> TestResult {
     let caches = Caches::up("vk-cut", Valkey).await?;
@@ -196,7 +199,7 @@ async fn clients_are_cut() -> TestResult {
     caches.follows("pdx", "iad").await
 }
 
-/// A dead server is gone, a frozen one is only silent, and a wrong password is a refusal.
+/// A dead server is `Gone`, a frozen one is only `Silent`, and a missing password is `Refused`.
 #[tokio::test]
 async fn silence_is_not_absence() -> TestResult {
     let caches = Caches::up("vk-silence", Valkey).await?;
@@ -206,7 +209,8 @@ async fn silence_is_not_absence() -> TestResult {
     assert!(matches!(error, CacheError::Silent { .. }), "{error}");
     caches.lab.resume(&Caches::process("iad")).await?;
     caches.lab.kill(&Caches::process("ord")).await?;
-    // A connection that its death cuts is no proof of absence; the next one is refused.
+    // A connection that breaks when the server dies does not prove that it is gone. The next one is refused, which
+    // does.
     let deadline = Instant::now() + Duration::from_secs(2);
     loop {
         let error = caches.cache.observe(&ord).await.unwrap_err();
@@ -224,7 +228,7 @@ async fn silence_is_not_absence() -> TestResult {
     Ok(())
 }
 
-/// A server is attached to another, and made a master with what it has.
+/// A replica can be promoted with its data and then attached to a master again.
 #[tokio::test]
 async fn a_server_is_attached_and_set_free() -> TestResult {
     let caches = Caches::up("vk-attach", Valkey).await?;
@@ -241,8 +245,9 @@ async fn a_server_is_attached_and_set_free() -> TestResult {
     caches.follows("ord", "iad").await
 }
 
-/// A target that is addressed through a Service takes over, although its master lists it by its own address and has another replica on
-/// the same port. spec: X-VK-01
+/// A target that is addressed through a Service takes over, although its master lists it by its own address and has
+/// another replica on the same port.
+/// spec: X-VK-01
 #[tokio::test]
 async fn a_replica_behind_a_service_takes_over() -> TestResult {
     let caches = Caches::up("vk-service", Valkey).await?;

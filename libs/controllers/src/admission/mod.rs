@@ -1,7 +1,7 @@
-//! Admission: turns annotations into requests, and ends the deployment holds that are over.
+//! Admission: turns annotations into requests, and deletes expired deployment holds.
 //!
-//! A request is told when it is seen and again while it stands unanswered: the status writer judges it against its own
-//! uncached read, so a request told twice is judged twice and begins once.
+//! A request is sent when it is first seen, and repeated until it is answered. The status writer checks it against its
+//! own uncached read, so a duplicate request is evaluated twice but starts only one run.
 
 mod holds;
 
@@ -19,76 +19,77 @@ pub use holds::Holds;
 
 use crate::common::time::timeout;
 
-/// How often a request that still stands is told again.
-const REMINDER: Duration = Duration::from_secs(2);
+/// How often a pending request is sent again.
+const RESEND_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What admission hears from its watches.
+/// An event from admission's watches.
 pub enum AdmissionInput {
-    /// A group is there or has changed.
+    /// A group was created or changed.
     Group(Box<Group>),
     /// A group was deleted.
     Gone(GroupKey),
-    /// News of deployment holds.
+    /// A change to the deployment holds.
     Hold(HoldEvent),
 }
 
-/// A request as it was told: the id stays the same for as long as the same value stands on the same object.
+/// A request that was sent. Its id stays the same as long as the same object has the same annotation value.
 struct SentRequest {
     value: String,
     about: RunRef,
 }
 
-/// The groups that are watched, and what was told of their annotations.
+/// The watched groups, and the requests sent for their annotations.
 pub struct Requests<B> {
     bus: B,
     ids: Box<dyn FnMut() -> RunId + Send + Sync>,
-    told: BTreeMap<GroupKey, SentRequest>,
+    sent: BTreeMap<GroupKey, SentRequest>,
     groups: BTreeMap<GroupKey, Group>,
 }
 
-/// Tells requests and ends holds until `heard` ends. `alive` is called every two seconds, or whenever the loop comes to it.
+/// Sends requests and deletes expired holds until `inputs` ends. Calls `alive` every two seconds, or as soon as the
+/// loop can.
 pub async fn admit<B: Bus, H: HoldStore, S: GroupStore, C: Clock>(
     mut requests: Requests<B>,
     mut holds: Holds<H, S, C>,
     clock: C,
-    heard: impl Stream<Item = AdmissionInput>,
+    inputs: impl Stream<Item = AdmissionInput>,
     alive: impl Fn(),
 ) {
-    let mut heard = pin!(heard);
-    let (mut remind_at, mut look_at) = (clock.monotonic(), clock.monotonic());
+    let mut inputs = pin!(inputs);
+    let (mut resend_at, mut poll_at) = (clock.monotonic(), clock.monotonic());
     loop {
         let now = clock.monotonic();
-        if now >= remind_at {
-            remind_at = now + REMINDER;
+        if now >= resend_at {
+            resend_at = now + RESEND_INTERVAL;
             alive();
-            requests.remind().await;
+            requests.resend_all().await;
         }
-        if now >= look_at {
-            look_at = now + holds::LOOK;
-            let lifted = holds.look(requests.groups()).await;
-            requests.lifted(lifted).await;
+        if now >= poll_at {
+            poll_at = now + holds::POLL_INTERVAL;
+            let lifted = holds.end_expired(requests.groups()).await;
+            requests.resend_for(lifted).await;
         }
-        let pause = remind_at.min(look_at).saturating_sub(clock.monotonic());
-        match timeout(&clock, pause, heard.next()).await {
+        let pause = resend_at.min(poll_at).saturating_sub(clock.monotonic());
+        match timeout(&clock, pause, inputs.next()).await {
             None => {}
             Some(None) => break,
-            Some(Some(AdmissionInput::Group(group))) => requests.seen(*group).await,
-            Some(Some(AdmissionInput::Gone(key))) => requests.gone(&key),
+            Some(Some(AdmissionInput::Group(group))) => requests.update_group(*group).await,
+            Some(Some(AdmissionInput::Gone(key))) => requests.remove_group(&key),
             Some(Some(AdmissionInput::Hold(event))) => {
-                let lifted = holds.seen(event);
-                requests.lifted(lifted).await;
+                let lifted = holds.apply_event(event);
+                requests.resend_for(lifted).await;
             }
         }
     }
 }
 
 impl<B: Bus> Requests<B> {
-    /// Knows of no group yet. `ids` makes the id of each new request.
+    /// Creates an empty set of requests. `ids` generates the id of each new request.
     pub fn new(bus: B, ids: impl FnMut() -> RunId + Send + Sync + 'static) -> Self {
         Self {
             bus,
             ids: Box::new(ids),
-            told: BTreeMap::new(),
+            sent: BTreeMap::new(),
             groups: BTreeMap::new(),
         }
     }
@@ -98,56 +99,57 @@ impl<B: Bus> Requests<B> {
         &self.groups
     }
 
-    /// The group was deleted.
-    fn gone(&mut self, key: &GroupKey) {
-        self.told.remove(key);
+    /// Forgets a deleted group.
+    fn remove_group(&mut self, key: &GroupKey) {
+        self.sent.remove(key);
         self.groups.remove(key);
     }
 
-    /// The group is there or has changed. Only news is told at once: a group changes many times while a request of it stands.
-    async fn seen(&mut self, group: Group) {
-        let news = self.groups.get(&group.key).is_none_or(|known| {
+    /// Stores a new or changed group. Sends its request immediately only if the annotation or UID changed, because a
+    /// group changes many times while a request is pending.
+    async fn update_group(&mut self, group: Group) {
+        let is_changed = self.groups.get(&group.key).is_none_or(|known| {
             let asked = |group: &Group| group.annotation(annotation::PLANNED_FAILOVER).map(str::to_owned);
             asked(known) != asked(&group) || known.uid != group.uid
         });
-        if news {
-            self.tell(&group).await;
+        if is_changed {
+            self.send(&group).await;
         }
         self.groups.insert(group.key.clone(), group);
     }
 
-    /// A hold is lifted: a request that may have waited for it is told again at once.
-    async fn lifted(&mut self, groups: Vec<GroupKey>) {
+    /// Resends the requests of groups that lost a hold, since they may have been waiting for it.
+    async fn resend_for(&mut self, groups: Vec<GroupKey>) {
         for key in groups {
             if let Some(group) = self.groups.get(&key).cloned() {
-                self.tell(&group).await;
+                self.send(&group).await;
             }
         }
     }
 
-    /// Tells again whatever still stands.
-    async fn remind(&mut self) {
-        let standing: Vec<Group> = self.groups.values().cloned().collect();
-        for group in standing {
-            self.tell(&group).await;
+    /// Resends every pending request.
+    async fn resend_all(&mut self) {
+        let groups: Vec<Group> = self.groups.values().cloned().collect();
+        for group in groups {
+            self.send(&group).await;
         }
     }
 
-    async fn tell(&mut self, group: &Group) {
+    async fn send(&mut self, group: &Group) {
         match group.annotation(annotation::PLANNED_FAILOVER) {
-            Some(value) => self.requested(group, annotation::told(value).to_owned()).await,
+            Some(value) => self.send_request(group, annotation::told(value).to_owned()).await,
             None => {
-                self.told.remove(&group.key);
-                self.cancelled(group).await;
+                self.sent.remove(&group.key);
+                self.send_cancellation(group).await;
             }
         }
     }
 
-    async fn requested(&mut self, group: &Group, value: String) {
+    async fn send_request(&mut self, group: &Group, value: String) {
         let same = self
-            .told
+            .sent
             .get(&group.key)
-            .is_some_and(|told| told.value == value && told.about.uid == group.uid);
+            .is_some_and(|sent| sent.value == value && sent.about.uid == group.uid);
         if !same {
             let about = RunRef {
                 group: group.key.clone(),
@@ -160,9 +162,11 @@ impl<B: Bus> Requests<B> {
                 Ok(request) => {
                     tracing::info!(group = %group.key, run = %about.run_id, request = %request, "a planned failover is asked for")
                 }
-                Err(error) => tracing::warn!(group = %group.key, %error, "an annotation cannot be read; it is refused"),
+                Err(error) => {
+                    tracing::warn!(group = %group.key, %error, "invalid planned-failover annotation; the request will be refused")
+                }
             }
-            self.told.insert(
+            self.sent.insert(
                 group.key.clone(),
                 SentRequest {
                     value: value.clone(),
@@ -170,20 +174,20 @@ impl<B: Bus> Requests<B> {
                 },
             );
         }
-        let Some(told) = self.told.get(&group.key) else { return };
-        if let Err(error) = self.bus.tell(&told.about, Fact::Requested(Requested { value })).await {
-            tracing::warn!(group = %group.key, %error, "a request was not told; it is told again");
+        let Some(sent) = self.sent.get(&group.key) else { return };
+        if let Err(error) = self.bus.tell(&sent.about, Fact::Requested(Requested { value })).await {
+            tracing::warn!(group = %group.key, %error, "cannot send the request to the status writer; retrying");
         }
     }
 
     /// A deferred request whose annotation was removed is cancelled (PF-REQ-07).
-    async fn cancelled(&self, group: &Group) {
+    async fn send_cancellation(&self, group: &Group) {
         let deferred = group.run().is_some_and(|run| run.phase == Phase::Deferred);
         let (true, Some(about)) = (deferred, RunRef::of(group)) else {
             return;
         };
         if let Err(error) = self.bus.tell(&about, Fact::Cancelled(Cancelled {})).await {
-            tracing::warn!(group = %group.key, %error, "a cancellation was not told; it is told again");
+            tracing::warn!(group = %group.key, %error, "cannot send the cancellation to the status writer; retrying");
         }
     }
 }

@@ -1,44 +1,47 @@
-//! What this process has seen of the runs that wait in admission. A run is looked at by one command after the other, since each reason to
-//! wait makes a new record; what it has waited for already counts through all of them.
+//! In-memory state of the runs that wait in admission. Each new wait reason produces a new record and a new command, so
+//! the time already waited must carry over from one command to the next.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bloodraven_failover::blocker_wait::BlockerWait;
-use bloodraven_failover::lag::LagWatch;
+use bloodraven_failover::checks::blocker_wait::BlockerWait;
+use bloodraven_failover::checks::lag::LagWatch;
+use bloodraven_failover::checks::waits::AdmissionWait;
 use bloodraven_types::RunId;
 
 /// More runs than one process ever waits for at once.
-const MOST: usize = 256;
+const MAX_RUNS: usize = 256;
 
-/// The runs, by their ids.
+/// The admission state of each run, by run id.
 #[derive(Clone, Debug, Default)]
 pub struct Admissions(Arc<Mutex<BTreeMap<RunId, Seen>>>);
 
-/// What was seen of one run.
+/// The admission state of one run.
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
-    /// What it has waited for on its source.
+    /// The wait for blockers on the source.
     pub source_wait: BlockerWait,
-    /// What it has waited for on its target.
+    /// The wait for blockers on the target.
     pub target_wait: BlockerWait,
-    /// How its target catches up.
+    /// The target's catch-up progress.
     pub lag: LagWatch,
-    /// Since when it has waited for its cache, monotonic.
+    /// Monotonic time at which the run started waiting for its cache.
     pub cache_wait: Option<Duration>,
-    /// Held for the length of a look. A command that follows another one waits for the other's look: two of them would make slow servers
-    /// slower.
+    /// The wait that this process reported last.
+    pub reported: Option<AdmissionWait>,
+    /// Held during a probe, so that a command waits for the previous command's probe. Concurrent probes would make slow
+    /// servers slower.
     pub turn: Arc<futures::lock::Mutex<()>>,
 }
 
 impl Admissions {
-    /// Works with what was seen of a run; nothing at first.
+    /// Calls `work` with the state of a run, which starts empty.
     pub fn with<T>(&self, run: RunId, work: impl FnOnce(&mut Seen) -> T) -> T {
         let mut runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let outcome = work(runs.entry(run).or_default());
-        // Runs are made in the order of their ids, so the oldest goes.
-        while runs.len() > MOST {
+        // Run ids sort by creation time, so this evicts the oldest.
+        while runs.len() > MAX_RUNS {
             runs.pop_first();
         }
         outcome

@@ -1,34 +1,34 @@
-//! Acting under authority: a pinned session that holds the server's lock, and the claim read uncached under it.
+//! The role lock: a pinned session holds the server's lock, and the claim is read uncached while it is held.
 //!
-//! Once this session holds the lock, the program that had authority before can no longer act on that server, so what the claim says then
-//! holds for as long as the session does.
+//! Once this session holds the lock, the previous holder can no longer act on the server. The claim as read at that
+//! point therefore stays valid for as long as the session lasts.
 
-use bloodraven_failover::claim::NotLive;
+use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
 use bloodraven_types::{Fact, Group, RunRef, SiteName, Timestamp};
 
 use crate::common::step_context::{CancelFlag, Refused, StepContext};
 
-/// A pinned session under the authority lock, and the group as it was read under it.
+/// A pinned session that holds the role lock, and the group as read under that lock.
 pub struct Authority<D: Database> {
     /// The session.
     pub session: D::Session,
-    /// The claim's read.
+    /// The group, whose claim was verified under the lock.
     pub group: Group,
 }
 
-/// Why an attempt at a step went no further.
+/// Why an attempt at a step stopped.
 #[derive(Debug)]
 pub enum StepError {
-    /// The record no longer asks for anything.
+    /// The record no longer requests the step.
     Refused(Refused),
     /// The site is not in the spec.
     SiteGone,
-    /// The server failed, gave no session or lock, or did not answer.
+    /// The server returned an error, refused the session or the lock, or did not respond.
     Server(DatabaseError),
-    /// The step is to be tried again; this is in its way.
+    /// The step should be retried; the text describes the obstacle.
     NotYet(String),
-    /// Trying again would change nothing; this is to be told.
+    /// A retry would not help; this fact should be reported.
     Ended(Box<Fact>),
 }
 
@@ -57,10 +57,10 @@ impl From<Fact> for StepError {
 }
 
 impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
-    /// Takes authority over a site's server for the run (X-AUTH-01, PF-CLM-04).
+    /// Takes the role lock on a site's server for the run (X-AUTH-01, PF-CLM-04).
     ///
     /// # Errors
-    /// When the record has moved on, the site is gone, or the server gives no session or lock.
+    /// If the record has moved on, the site is not in the spec, or the server refuses the session or the lock.
     pub async fn authority(
         &self,
         site: &SiteName,
@@ -73,11 +73,11 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
         let mut session = self.sessions.checked(&address).await?;
         let taken = session.take_authority().await?;
         if let Some(ended) = taken.ended {
-            tracing::warn!(%address, session = ended, "ended the session of an older authority");
+            tracing::warn!(%address, session = ended, "killed the session of the previous role lock holder");
         }
         let group = self.claimed(about, deadline, cancel).await?;
         if address_of(&group, site)? != address {
-            let detail = "the site's address changed while the lock was taken".to_owned();
+            let detail = "the site's address changed while taking the role lock".to_owned();
             return Err(StepError::Server(DatabaseError::Unreachable {
                 site: site.clone(),
                 detail,
@@ -86,21 +86,23 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
         Ok(Authority { session, group })
     }
 
-    /// Gives the lock back and keeps the session warm. After an error the session is dropped instead, which ends both.
-    pub async fn give_back(&self, mut session: D::Session) {
+    /// Releases the role lock and returns the session to the pool. On error the session is dropped instead, which also
+    /// releases the lock.
+    pub async fn release_role_lock(&self, mut session: D::Session) {
         if session.release_authority().await.is_ok() {
             self.sessions.put(session);
         }
     }
 
-    /// Gives the lock back after an attempt; drops the session when the server failed or the command is no longer wanted.
-    pub(crate) async fn give_back_after<T>(
+    /// Releases the role lock after an attempt. Drops the session if the server failed or the command is no longer
+    /// wanted.
+    pub(crate) async fn release_role_lock_after<T>(
         &self,
         session: D::Session,
         attempt: Result<T, StepError>,
     ) -> Result<T, StepError> {
         match &attempt {
-            Ok(_) | Err(StepError::NotYet(_) | StepError::Ended(_)) => self.give_back(session).await,
+            Ok(_) | Err(StepError::NotYet(_) | StepError::Ended(_)) => self.release_role_lock(session).await,
             Err(StepError::Refused(_) | StepError::SiteGone | StepError::Server(_)) => {}
         }
         attempt

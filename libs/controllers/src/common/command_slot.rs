@@ -1,26 +1,28 @@
-//! A command slot: one group's commands to one program. The newest command is carried out, older ones stop at their next look.
+//! The commands of one group to one controller. The newest command runs; older ones stop at their next cancellation
+//! check.
 //!
-//! "Refused means not one statement is sent" begins here: a command that the record has left behind is not even started.
+//! This is the first guarantee that a refused command sends no statement: a command that the record has superseded is
+//! never started.
 
 use std::collections::{BTreeSet, VecDeque};
 
-use bloodraven_failover::claim;
+use bloodraven_failover::ownership::claim;
 use bloodraven_types::{Command, Fact, Group, RunId, RunRef};
 
 use crate::common::step_context::{CancelFlag, GivenCommand};
 
-/// How many runs that were followed by another one are remembered: what is said of them is repeated for a minute at most.
-const MOST_PAST: usize = 16;
+/// How many superseded runs are remembered. Their messages are redelivered for a minute at most.
+const MAX_PAST_RUNS: usize = 16;
 
 /// What to do with a command that has just arrived.
 #[derive(Debug)]
 pub enum Decision {
-    /// Carry it out.
+    /// Execute the command.
     Start(Box<GivenCommand<Command>>, CancelFlag),
-    /// It is being carried out already: the message is a copy.
+    /// The command is already running; this message is a duplicate.
     Copy,
-    /// It was carried out, and this came of it: that is told again. Were it carried out anew, it might come to something
-    /// else, while what was told first is still on its way to the record.
+    /// The command already ran; report this result again. Running it again could produce a different result while the
+    /// first is still on its way to the record.
     Told(Box<Fact>),
     /// The record has moved on.
     Stale,
@@ -29,27 +31,29 @@ pub enum Decision {
 /// The state of one group's command slot.
 #[derive(Debug, Default)]
 pub struct CommandSlot {
-    /// The latest state of the latest run that was heard of, by command or by record.
+    /// The latest revision of the latest run seen in a command or a record.
     latest: Option<RunRef>,
-    /// Whether that run has ended, as its record says.
+    /// Whether that run has ended, according to its record.
     is_over: bool,
-    /// Runs that another one has followed. What is still said of them is a repetition, and does not concern the latest run.
+    /// Runs that a later run has superseded. Their messages are redeliveries and must not affect the latest run.
     past: VecDeque<RunId>,
-    /// Runs whose record was seen before a command of theirs came: this process has such commands first-hand.
+    /// Runs whose record was seen before any of their commands, so that this process receives those commands
+    /// first-hand.
     watched: BTreeSet<RunId>,
-    /// The command that was last taken: another copy of it finds what this process may have done already.
+    /// The last command accepted. A duplicate of it is not first-hand, because this process may already have acted on
+    /// it.
     taken: Option<(RunRef, &'static str)>,
-    /// What came of the last command that changes a role.
-    told: Option<(RunRef, &'static str, Fact)>,
-    /// The command that is being carried out.
+    /// The result of the last command that changes a role.
+    result: Option<(RunRef, &'static str, Fact)>,
+    /// The running command.
     current: Option<(RunRef, &'static str, CancelFlag)>,
 }
 
 impl CommandSlot {
-    /// A record was announced: an older command that is being carried out is no longer wanted.
+    /// Handles an announced record, and cancels the running command if the record supersedes it.
     pub fn record(&mut self, about: &RunRef, is_live: bool) {
-        // A run that has ended and is not the latest one has no command here: its last record may be told again after the next run has
-        // begun, also to a process that hears of it for the first time.
+        // Ignore an ended run that is not the latest: it has no command here. Its final record may be redelivered after
+        // the next run has started, even to a process that has never seen it.
         let of_another = self.latest.as_ref().is_some_and(|latest| !same_run(latest, about));
         if self.past.contains(&about.run_id) || (of_another && !is_live) {
             self.watched.remove(&about.run_id);
@@ -67,14 +71,14 @@ impl CommandSlot {
         }
     }
 
-    /// A command arrived. `repeated` says that it may have reached an earlier process: it is not its first attempt, or not the copy that
-    /// was heard when it was given.
+    /// Decides what to do with a command. `repeated` means that an earlier process may have received it, because it is
+    /// a resend or a redelivery.
     pub fn command(&mut self, about: &RunRef, command: Command, repeated: bool) -> Decision {
-        let left_behind = self
+        let is_superseded = self
             .latest
             .as_ref()
             .is_some_and(|latest| same_run(latest, about) && about.revision < latest.revision);
-        if left_behind || self.past.contains(&about.run_id) || self.is_of_an_earlier_run(about) {
+        if is_superseded || self.past.contains(&about.run_id) || self.is_of_an_earlier_run(about) {
             return Decision::Stale;
         }
         let name = command.name();
@@ -85,7 +89,11 @@ impl CommandSlot {
         {
             return Decision::Copy;
         }
-        if let Some((_, _, fact)) = self.told.as_ref().filter(|(of, told, _)| of == about && *told == name) {
+        if let Some((_, _, fact)) = self
+            .result
+            .as_ref()
+            .filter(|(of, result, _)| of == about && *result == name)
+        {
             return Decision::Told(Box::new(fact.clone()));
         }
         self.advance(about);
@@ -102,7 +110,8 @@ impl CommandSlot {
         Decision::Start(Box::new(given), cancel)
     }
 
-    /// A command is finished, and this came of it unless it was refused. A later copy of one that only looks is carried out anew.
+    /// Records a finished command and its result, which is `None` if it was refused. Only the results of role changes
+    /// are kept; a duplicate of any other command runs again.
     pub fn finished(&mut self, about: &RunRef, name: &'static str, fact: Option<Fact>) {
         if self
             .current
@@ -111,27 +120,28 @@ impl CommandSlot {
         {
             self.current = None;
         }
-        if let Some(fact) = fact.filter(ends_an_act) {
-            self.told = Some((about.clone(), name, fact));
+        if let Some(fact) = fact.filter(is_role_change_result) {
+            self.result = Some((about.clone(), name, fact));
         }
     }
 
-    /// The process ends: the command that is being carried out stops at its next look, and may say so.
+    /// Cancels the running command for shutdown. It stops at its next cancellation check, and may report why.
     pub fn close(&mut self) {
         if let Some((_, _, cancel)) = self.current.take() {
-            cancel.set_by_the_end();
+            cancel.set_for_shutdown();
         }
     }
 
-    /// The command that is being carried out stops at its next look.
+    /// Cancels the running command, which stops at its next cancellation check.
     fn stop(&mut self) {
         if let Some((_, _, cancel)) = self.current.take() {
             cancel.set();
         }
     }
 
-    /// Runs follow each other, so a command of an earlier one than the live one comes late, also to a process that has never heard of that
-    /// run. Each taking of the claim begins an epoch; between two of them the ids tell, which hold the time at which they were made.
+    /// Whether a command belongs to a run before the live one. Runs are sequential, so such a command is late, even if
+    /// this process has never seen its run. Each acquisition of the claim starts an epoch; within an epoch, run ids
+    /// sort by creation time.
     fn is_of_an_earlier_run(&self, about: &RunRef) -> bool {
         let latest = self
             .latest
@@ -142,13 +152,13 @@ impl CommandSlot {
         })
     }
 
-    /// Remembers a run that another one has followed.
-    fn leave(&mut self, before: &RunRef, now: &RunRef) {
+    /// Remembers a run that a later run has superseded.
+    fn remember_past_run(&mut self, before: &RunRef, now: &RunRef) {
         if before.run_id >= now.run_id {
             return;
         }
         self.past.push_back(before.run_id);
-        if self.past.len() > MOST_PAST {
+        if self.past.len() > MAX_PAST_RUNS {
             self.past.pop_front();
         }
     }
@@ -160,25 +170,25 @@ impl CommandSlot {
             .is_none_or(|latest| !same_run(latest, about) || about.revision > latest.revision);
         if newer && let Some(before) = self.latest.replace(about.clone()) {
             self.is_over &= same_run(&before, about);
-            self.leave(&before, about);
+            self.remember_past_run(&before, about);
         }
-        let left_behind = self
+        let is_superseded = self
             .current
             .as_ref()
             .is_some_and(|(current, _, _)| !same_run(current, about) || current.revision < about.revision);
-        if left_behind {
+        if is_superseded {
             self.stop();
         }
     }
 }
 
-/// Whether a record is of a live run; a terminal marker ends one as its record does.
+/// Whether the group has a live run. A terminal marker ends a run just as a terminal record does.
 pub fn is_live(group: &Group) -> bool {
     claim::live_run(group).is_some()
 }
 
-/// Whether a fact tells what came of statements that change a role.
-const fn ends_an_act(fact: &Fact) -> bool {
+/// Whether a fact reports the result of statements that change a role.
+const fn is_role_change_result(fact: &Fact) -> bool {
     match fact {
         Fact::Fenced(_)
         | Fact::FenceFailed(_)

@@ -1,5 +1,5 @@
-//! The loop in which a program carries out the commands of one group: the newest one runs, older ones stop at their next look, and
-//! what comes of it is told.
+//! The loop in which a controller executes one group's commands and reports their results. The newest command runs;
+//! older ones stop at their next cancellation check.
 //!
 //! ```text
 //! record ──► CommandSlot            command ──► CommandSlot ──► Work::carry_out ──► fact ──► bus ──► acknowledgement
@@ -9,7 +9,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use bloodraven_ports::{Bus, Clock};
-use bloodraven_types::words::EmergencyPhase;
+use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::{Command, EmergencyFailover, Fact, GroupKey, PlannedFailover, RunRef};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, Stream, StreamExt, unfold};
@@ -21,38 +21,38 @@ use super::mailboxes::Mailbox;
 use super::step_context::{CancelFlag, GivenCommand, Refused};
 use super::time::timeout;
 
-/// The loop of a group that has heard nothing for this long ends; the next message starts another one.
-const IDLE: Duration = Duration::from_secs(600);
+/// A group's loop exits after this long without a message. The next message starts a new loop.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What a program does with its commands.
+/// The command handlers of a controller.
 pub trait Work: Send + Sync + 'static {
-    /// The commands that this program carries out.
+    /// The names of the commands that this controller executes.
     const COMMANDS: &'static [&'static str];
 
-    /// Carries a command out. It stops at its next look once it is cancelled.
+    /// Executes a command. Once cancelled, it stops at its next cancellation check.
     fn carry_out(
         &self,
         given: GivenCommand<Command>,
         cancel: CancelFlag,
     ) -> impl Future<Output = Result<Fact, Refused>> + Send;
 
-    /// The fact was told. What else is to be done for it delays no other command.
+    /// Follow-up work after the fact was reported. Does not delay other commands.
     fn afterwards(&self, _about: &RunRef, _fact: &Fact) -> impl Future<Output = ()> + Send {
         async {}
     }
 
-    /// Watches for late consequences of a command that is complete. The process does not wait for this when it ends.
+    /// Watches for late consequences of a completed command. Shutdown does not wait for it.
     fn watch(&self, _about: RunRef, _fact: Fact) -> impl Future<Output = ()> + Send {
         async {}
     }
 
-    /// A run is live: open what its commands will need, so that no handshake is on the write-outage path.
+    /// Opens the connections that a live run's commands will need, so that no handshake adds to the write outage.
     fn warm(&self, group: &GroupKey) -> impl Future<Output = ()> + Send;
 }
 
-/// A message that waits for its acknowledgement: without one it comes again.
+/// The acknowledgement of a message. A message that is not acknowledged is redelivered.
 pub trait Receipt: Send + 'static {
-    /// The message needs nothing more.
+    /// Acknowledges the message.
     fn done(self);
 }
 
@@ -61,56 +61,57 @@ pub trait Receipt: Send + 'static {
 pub struct RecordSeen {
     about: RunRef,
     is_live: bool,
-    /// Writes still go on: there is time to open sessions.
+    /// The write outage has not started, so there is time to open sessions.
     before_the_outage: bool,
 }
 
-/// What reaches the commands of one group.
+/// An input to one group's command loop.
 pub enum CommandInput<R> {
     /// A record was committed.
     Record(RecordSeen),
-    /// A command was given.
+    /// A command was issued.
     Command {
-        /// What it speaks of.
+        /// The run and revision that the command belongs to.
         about: RunRef,
         /// The command.
         command: Box<Command>,
-        /// It may have reached an earlier process.
+        /// Whether an earlier process may have received the command.
         repeated: bool,
-        /// Acknowledges it.
+        /// Acknowledges the command.
         receipt: R,
     },
-    /// Nothing has come for long: the loop ends unless a command is being carried out.
+    /// No message has arrived for a long time. The loop exits unless a command is running.
     Idle,
 }
 
-/// The loop that something goes to. A planned run and an emergency of a group have a loop each: they cancel their own commands only.
+/// Identifies the loop that an input goes to. A group has separate loops for planned and emergency failovers, so that
+/// each cancels only its own commands.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Route {
     /// The group.
     pub group: GroupKey,
-    /// Whether it is the loop for emergencies.
+    /// Whether this is the loop for emergency failovers.
     pub of_emergency: bool,
 }
 
-/// What became of a command's message, for the metrics.
+/// The outcome of a command message, for the metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandResult {
-    /// It was carried out.
+    /// The command was executed.
     Handled,
-    /// It had been handled before.
+    /// The command had been handled before.
     Duplicate,
     /// The record had moved on, and nothing was done.
     Refused,
 }
 
-/// Hears of each command's result.
+/// A callback that counts each command's result.
 pub type CommandCounter<'a> = &'a (dyn Fn(&'static str, CommandResult) + Send + Sync);
 
-/// A command that is being carried out or told again, and what came of it; sessions that are being opened come to nothing.
+/// A command being executed, or a result being reported again. A future that only opens sessions yields `None`.
 type Running<'a> = BoxFuture<'a, Option<(RunRef, &'static str, Option<Fact>)>>;
 
-/// What the loop works with.
+/// The command loop's dependencies.
 struct Commands<'a, W, B> {
     work: &'a W,
     bus: &'a B,
@@ -128,7 +129,7 @@ impl<R> CommandInput<R> {
         (Route::of(&record.about, false), Self::Record(record))
     }
 
-    /// The record of an emergency was committed.
+    /// The record of an emergency failover was committed.
     pub fn emergency(about: RunRef, run: &EmergencyFailover) -> (Route, Self) {
         let record = RecordSeen {
             about,
@@ -138,16 +139,17 @@ impl<R> CommandInput<R> {
         (Route::of(&record.about, true), Self::Record(record))
     }
 
-    /// A command has come. `attempt` counts how often it was given, and `first_copy` says that this one was heard when it was given.
+    /// A command arrived. `attempt` is its attempt number, and `first_copy` means that this is the original delivery,
+    /// not a redelivery.
     pub fn command(about: RunRef, command: Command, (attempt, first_copy): (u64, bool), receipt: R) -> (Route, Self) {
         let route = Route::of(&about, command.is_of_emergency());
-        let heard = Self::Command {
+        let input = Self::Command {
             about,
             command: Box::new(command),
             repeated: !first_copy || attempt > 1,
             receipt,
         };
-        (route, heard)
+        (route, input)
     }
 }
 
@@ -160,29 +162,29 @@ impl Route {
     }
 }
 
-/// What comes into the mailbox, and [`CommandInput::Idle`] after each long silence.
+/// The mailbox's messages, plus [`CommandInput::Idle`] after each long period without one.
 pub fn with_idle<R: Receipt, C: Clock>(
     mailbox: Mailbox<CommandInput<R>>,
     clock: C,
 ) -> impl Stream<Item = CommandInput<R>> + Send {
     unfold((mailbox, clock), |(mut mailbox, clock)| async move {
-        let next = timeout(&clock, IDLE, mailbox.next()).await;
+        let next = timeout(&clock, IDLE_TIMEOUT, mailbox.next()).await;
         Some((next.unwrap_or(Some(CommandInput::Idle))?, (mailbox, clock)))
     })
 }
 
-/// Carries out what one group's runs of one kind ask for, until `heard` ends: then the command that is being carried out stops at its next
-/// look, and is waited for.
+/// Executes the commands of one group's planned or emergency failovers until `input` ends. Then cancels the running
+/// command and waits for it to stop.
 pub async fn serve<W: Work, B: Bus, R: Receipt>(
     (work, bus): (&W, &B),
-    heard: impl Stream<Item = CommandInput<R>> + Send,
+    input: impl Stream<Item = CommandInput<R>> + Send,
     count: CommandCounter<'_>,
 ) {
     let commands = Commands { work, bus, count };
     let mut slot = CommandSlot::default();
     let mut running = FuturesUnordered::<Running<'_>>::new();
     let mut watching = FuturesUnordered::new();
-    let mut heard = std::pin::pin!(heard.fuse());
+    let mut input = std::pin::pin!(input.fuse());
     loop {
         let next = select_biased! {
             ended = running.select_next_some() => {
@@ -193,7 +195,7 @@ pub async fn serve<W: Work, B: Bus, R: Receipt>(
                 continue;
             }
             () = watching.select_next_some() => continue,
-            next = heard.next() => next,
+            next = input.next() => next,
         };
         match next {
             None => break,
@@ -202,7 +204,7 @@ pub async fn serve<W: Work, B: Bus, R: Receipt>(
             Some(CommandInput::Record(record)) => {
                 slot.record(&record.about, record.is_live);
                 if record.is_live && record.before_the_outage {
-                    // Beside the commands: a site that does not answer must not hold them up.
+                    // Runs concurrently, so that an unresponsive site does not delay the commands.
                     running.push(
                         async move {
                             work.warm(&record.about.group).await;
@@ -225,7 +227,7 @@ pub async fn serve<W: Work, B: Bus, R: Receipt>(
 }
 
 impl<'a, W: Work, B: Bus> Commands<'a, W, B> {
-    /// What is to be run for a command, if anything.
+    /// The future to run for a command, if any.
     fn decide<R: Receipt>(
         &self,
         slot: &mut CommandSlot,
@@ -251,7 +253,7 @@ impl<'a, W: Work, B: Bus> Commands<'a, W, B> {
                 Some(again.boxed())
             }
             Decision::Stale => {
-                tracing::debug!(run = %about.run_id, revision = %about.revision, command = name, "a stale command is refused");
+                tracing::debug!(run = %about.run_id, revision = %about.revision, command = name, "refused a stale command");
                 (self.count)(name, CommandResult::Refused);
                 receipt.done();
                 None
@@ -278,21 +280,21 @@ async fn carry_out<W: Work, B: Bus>(
 ) -> Option<Fact> {
     let (about, name) = (given.about.clone(), given.command.name());
     if !given.first_hand && given.command.changes_a_role() {
-        // An earlier process may have been here: what the server says now decides how far it got.
+        // An earlier process may have started this command. The server's current state shows how far it got.
         tracing::info!(group = %about.group, run = %about.run_id, revision = %about.revision, command = name, "planned failover: confirming recorded side effect");
     }
-    tracing::info!(group = %about.group, run = %about.run_id, revision = %about.revision, command = name, firstHand = given.first_hand, "carrying out a command");
+    tracing::info!(group = %about.group, run = %about.run_id, revision = %about.revision, command = name, firstHand = given.first_hand, "executing command");
     match work.carry_out(given, cancel).await {
         Ok(fact) => {
             count(name, CommandResult::Handled);
-            tracing::info!(group = %about.group, run = %about.run_id, revision = %about.revision, command = name, fact = fact.name(), "a command is carried out");
+            tracing::info!(group = %about.group, run = %about.run_id, revision = %about.revision, command = name, fact = fact.name(), "command completed");
             tell(bus, &about, fact.clone()).await;
             work.afterwards(&about, &fact).await;
             Some(fact)
         }
         Err(refused) => {
             count(name, CommandResult::Refused);
-            tracing::info!(group = %about.group, run = %about.run_id, revision = %about.revision, command = name, %refused, "a command is refused");
+            tracing::info!(group = %about.group, run = %about.run_id, revision = %about.revision, command = name, %refused, "command refused");
             None
         }
     }
@@ -300,6 +302,6 @@ async fn carry_out<W: Work, B: Bus>(
 
 async fn tell<B: Bus>(bus: &B, about: &RunRef, fact: Fact) {
     if let Err(error) = bus.tell(about, fact).await {
-        tracing::warn!(run = %about.run_id, %error, "a fact was not told; the command comes again");
+        tracing::warn!(run = %about.run_id, %error, "cannot report the command's result; the command will be resent");
     }
 }

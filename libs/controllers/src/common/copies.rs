@@ -1,5 +1,5 @@
-//! Whether a follower has the data of its primary that replication never brings: tables from before GTIDs, or written without a binary log. No set
-//! tells of them.
+//! Detects a replica that lacks data which replication never delivers: tables that predate GTIDs, or were written
+//! without binary logging. No GTID set reveals them.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,13 +8,14 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{DatabaseError, DatabaseSession};
 use bloodraven_types::ServerUuid;
 
-/// The servers that were seen to have tables. Each is asked until it has: a large one takes a while to answer.
+/// The servers known to have tables. A server is queried only until it has some, because the query is slow on a large
+/// server.
 #[derive(Clone, Debug, Default)]
 pub struct Copies(Arc<Mutex<BTreeSet<ServerUuid>>>);
 
 impl Copies {
-    /// Whether a follower that has applied everything has no table, where its primary has some. Both are told with their servers, so that a pass over
-    /// a follower that is known to have tables asks nothing.
+    /// Whether a fully caught-up replica has no tables although its primary has some. Each session comes with its
+    /// `server_uuid`, so that a replica known to have tables costs no query.
     pub(crate) async fn lacks_data<S: DatabaseSession>(
         &self,
         (primary, primary_server): (&mut S, ServerUuid),
@@ -23,7 +24,7 @@ impl Copies {
         if self.has_tables(follower, server).await? || !self.has_tables(primary, primary_server).await? {
             return Ok(false);
         }
-        // The first table may have been made a moment ago, and still be on its way.
+        // The first table may have just been created and not be replicated yet.
         let (_, made) = primary.executed().await?;
         let (_, applied) = follower.executed().await?;
         let sets = made.parse::<GtidSet>().ok().zip(applied.parse::<GtidSet>().ok());
@@ -31,8 +32,8 @@ impl Copies {
         Ok(has_all && !self.has_tables(follower, server).await?)
     }
 
-    /// Whether applications have tables there. An account that may not see it says nothing against the server, and one that has so many that the
-    /// answer takes too long has some.
+    /// Whether the server has application tables. A query that is refused for lack of privileges is no evidence against
+    /// the server, and one that times out means many tables, so both count as yes.
     async fn has_tables(&self, session: &mut impl DatabaseSession, server: ServerUuid) -> Result<bool, DatabaseError> {
         if self.lock().contains(&server) {
             return Ok(true);

@@ -1,37 +1,39 @@
-//! What is tried again and again, several times a second, is told when it fails in a way that is new, and when it works again.
+//! Deduplicates the log lines of operations that are retried several times a second: logs each new error once, and logs
+//! the recovery.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// How many errors of one kind are remembered: some have a time or a version in their text, and would fill the memory.
-const REMEMBERED: usize = 16;
+/// How many errors are remembered per operation. Some contain a time or a version, and would otherwise grow without
+/// bound.
+const MAX_ERRORS_PER_OPERATION: usize = 16;
 
-/// What fails at the moment, each with the errors that the log has already. Clones share it.
+/// The operations that are currently failing, each with the errors already logged. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub struct ErrorLog(Arc<Mutex<BTreeMap<String, VecDeque<String>>>>);
 
 impl ErrorLog {
-    /// Warns of an error, unless it was told since `what` last worked.
+    /// Logs a warning, unless the same error was already logged since `what` last succeeded.
     pub fn failed(&self, what: &str, error: impl Display) {
         let error = error.to_string();
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let told = all.entry(what.to_owned()).or_default();
-        if told.contains(&error) {
+        let logged = all.entry(what.to_owned()).or_default();
+        if logged.contains(&error) {
             return;
         }
         tracing::warn!(error, "{what}");
-        if told.len() == REMEMBERED {
-            told.pop_front();
+        if logged.len() == MAX_ERRORS_PER_OPERATION {
+            logged.pop_front();
         }
-        told.push_back(error);
+        logged.push_back(error);
     }
 
-    /// Says that it is over, where an error was told.
+    /// Logs that `what` has recovered, if an error was logged for it.
     pub fn works(&self, what: &str) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.remove(what).is_some() {
-            tracing::info!("over: {what}");
+            tracing::info!("resolved: {what}");
         }
     }
 }
@@ -44,7 +46,7 @@ mod tests {
 
     use super::*;
 
-    /// Keeps the lines of a log.
+    /// Collects log lines.
     #[derive(Clone, Default)]
     struct Log(Arc<Mutex<Vec<(Level, String)>>>);
 
@@ -80,8 +82,8 @@ mod tests {
         fn exit(&self, _: &Id) {}
     }
 
-    /// An error is warned of once, however often it comes back, another one too, and the end of both is told once. What fails anew
-    /// after that is told anew.
+    /// Each distinct error is logged once however often it recurs, and so is the recovery. An error after the recovery
+    /// is logged again.
     #[test]
     fn each_error_is_told_once_and_its_end_too() {
         let (log, error_log) = (Log::default(), ErrorLog::default());

@@ -1,24 +1,24 @@
-//! Ending, and naming, what holds a fence up past its grace (X-FEN-01).
+//! Kills and reports the sessions that block a fence beyond its grace period (X-FEN-01).
 //!
-//! The fence itself tells that something is in the way: `super_read_only=ON` gives up after a second of waiting. Open
-//! transactions and sessions that are idle in one are not in its way: their COMMIT fails once it stands.
+//! The fence statement detects blockers itself: `super_read_only=ON` times out after waiting one second. Open
+//! transactions, idle or not, do not block it; their `COMMIT` fails once the fence is in effect.
 
 use std::time::Duration;
 
 use bloodraven_ports::{BlockerKind, BlockingSession, Clock, DatabaseError, DatabaseSession};
 use bloodraven_types::fact::NamedSession;
 
-/// How long what holds a fence up is left alone, and what was ended since.
+/// The grace period for a fence's blockers, and the sessions killed after it.
 pub(crate) struct ClearedBlockers {
     began: Duration,
     grace: Duration,
     ended: Vec<NamedSession>,
-    /// Sessions that the controllers' account may not end.
+    /// Sessions that the controllers' account may not kill.
     protected: Vec<NamedSession>,
 }
 
 impl ClearedBlockers {
-    /// The grace begins now, `began` on the monotonic clock.
+    /// Starts the grace period at the monotonic time `began`.
     pub(crate) const fn begin(began: Duration, grace: Duration) -> Self {
         Self {
             began,
@@ -28,14 +28,14 @@ impl ClearedBlockers {
         }
     }
 
-    /// What was ended.
+    /// The sessions that were killed.
     pub(crate) fn ended(&self) -> &[NamedSession] {
         &self.ended
     }
 
-    /// Sessions that were ended or could not be, as text to append to an error.
-    pub(crate) fn told(&self) -> String {
-        let told = |what: &str, sessions: &[NamedSession]| {
+    /// Lists the sessions that were killed or could not be killed, as a suffix for an error message.
+    pub(crate) fn error_suffix(&self) -> String {
+        let describe = |what: &str, sessions: &[NamedSession]| {
             let names: Vec<String> = sessions.iter().map(ToString::to_string).collect();
             if names.is_empty() {
                 String::new()
@@ -43,12 +43,16 @@ impl ClearedBlockers {
                 format!("; {what}: {}", names.join(", "))
             }
         };
-        let ended = told("ended for holding the fence up", &self.ended);
-        ended + &told("in its way and not to be ended", &self.protected)
+        let ended = describe("killed for blocking the fence", &self.ended);
+        ended
+            + &describe(
+                "blocking the fence but not killable by the controllers' account",
+                &self.protected,
+            )
     }
 
-    /// Sets the fence. When it is refused past the grace, what it waits for is ended and it is set once more; what takes
-    /// longer to go is for the next attempt.
+    /// Applies the fence. If it is refused after the grace period, kills the blockers and tries once more. Blockers
+    /// that take longer to exit are left for the next attempt.
     pub(crate) async fn set_super_read_only<S: DatabaseSession>(
         &mut self,
         session: &mut S,
@@ -67,22 +71,22 @@ impl ClearedBlockers {
             .filter(|blocker| blocker.holds_up_fence)
             .partition(|blocker| blocker.kind == BlockerKind::SemiSyncAck);
         for blocker in &others {
-            self.end(session, blocker).await?;
+            self.kill_blocker(session, blocker).await?;
         }
         if waiting.is_empty() {
             return session.set_super_read_only().await;
         }
-        self.release(session, &waiting, refused).await
+        self.fence_with_unacknowledged_commits(session, &waiting, refused).await
     }
 
-    async fn end<S: DatabaseSession>(
+    async fn kill_blocker<S: DatabaseSession>(
         &mut self,
         session: &mut S,
         blocker: &BlockingSession,
     ) -> Result<(), DatabaseError> {
         match session.kill(blocker.id).await {
             Ok(()) => {
-                tracing::warn!(site = %session.address().site, session = blocker.id, user = blocker.user, what = blocker.what, "ended a session that held the fence up");
+                tracing::warn!(site = %session.address().site, session = blocker.id, user = blocker.user, what = blocker.what, "killed a session that blocked the fence");
                 remember(&mut self.ended, blocker);
                 Ok(())
             }
@@ -94,10 +98,11 @@ impl ClearedBlockers {
         }
     }
 
-    /// Only switching semi-sync off ends a wait for an acknowledgement, and tells the client that waits that its commit is durable. So the
-    /// client is cut off first, which gives it an error. The commits are in the fenced set then, which the target must hold; semi-sync is
-    /// switched on again as soon as the fence has been tried, so that a rollback finds it on.
-    async fn release<S: DatabaseSession>(
+    /// Fences past commits that wait for a semi-sync acknowledgement. Only disabling semi-sync ends that wait, and it
+    /// would tell the waiting client that its commit is durable. The client is therefore killed first and gets an
+    /// error. The commits then belong to the fenced set, which the target must apply. Semi-sync is enabled again right
+    /// after the fence attempt, so that a rollback finds it on.
+    async fn fence_with_unacknowledged_commits<S: DatabaseSession>(
         &mut self,
         session: &mut S,
         waiting: &[BlockingSession],
@@ -112,7 +117,7 @@ impl ClearedBlockers {
                 }
                 Err(error) => return Err(error),
             }
-            tracing::warn!(site = %session.address().site, session = blocker.id, user = blocker.user, "ended a session whose commit waits for a semi-sync acknowledgement: it held the fence up, and no client is told that it is durable");
+            tracing::warn!(site = %session.address().site, session = blocker.id, user = blocker.user, "killed a session that blocked the fence while its commit waited for a semi-sync acknowledgement; the commit was not confirmed to the client");
         }
         let fenced = session.fence_unacknowledged().await;
         let restored = session.set_semi_sync_source(true).await;

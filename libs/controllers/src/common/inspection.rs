@@ -1,4 +1,4 @@
-//! Reads what the fitness assessment needs from the servers.
+//! Reads the inputs of the fitness assessment from the servers.
 
 use std::time::Duration;
 

@@ -1,50 +1,52 @@
-//! The loop by which one replica of a program acts and the others stand by, over the program's Lease.
+//! Leader election: one replica of a controller is active and the others stand by, coordinated through the controller's
+//! Lease.
 //!
 //! ```text
-//!               ┌─► LeaderStore: reads, and writes over the version that was seen
-//! Candidate ─► lead ─► Terms: begin, lasts ──asked to stop──► ended ─► the Lease is given back
-//!                                        └─its time is over, or another replica leads─► abandon
+//!               ┌─► LeaderStore: reads, and conditional writes
+//! Candidate ─► lead ─► Terms: begin, lasts ──asked to stop──► ended ─► the Lease is released
+//!                                        └─the term expires, or another replica leads─► abandon
 //! ```
 
 use std::pin::pin;
 use std::time::Duration;
 
-use bloodraven_failover::leadership::{Candidate, LeaderState, LeaseAnswer, Request};
+use bloodraven_failover::ownership::leadership::{Candidate, LeaderState, LeaseAnswer, Request};
 use bloodraven_ports::{Clock, LeaderError, LeaderStore};
 use bloodraven_types::ReplicaIdentity;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{Stream, StreamExt};
 
-/// The loop goes round at least this often.
-const ROUND: Duration = Duration::from_secs(30);
+/// The loop runs at least this often.
+const MAX_LOOP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What a replica does in each of its terms, the times in which it leads.
+/// Callbacks for a replica's terms, the periods in which it is the leader.
 pub trait Terms: Send {
-    /// The loop goes round, as it does several times in each Lease.
+    /// Called on every iteration of the loop, several times per Lease duration.
     fn beat(&mut self);
 
-    /// Something that this replica does may be sent before that moment of its monotonic clock, and nothing from then on. Zero ends the term.
+    /// Sets the end of the term on the monotonic clock. The replica may send requests only before that time. Zero ends
+    /// the term.
     fn lasts(&mut self, until: Duration);
 
     /// A term begins.
     fn begin(&mut self);
 
-    /// The term is over, for its time is or another replica leads. What was begun in it is dropped at once.
+    /// The term expired or another replica leads. All work started in the term is dropped immediately.
     fn abandon(&mut self) -> impl Future<Output = ()> + Send;
 
-    /// The process was asked to stop: completes once nothing is left of what was begun. Cancel safe.
+    /// Completes, during shutdown, once all work started in the term has finished. Cancel safe.
     fn ended(&mut self) -> impl Future<Output = ()> + Send;
 
-    /// Another replica leads; told once of each.
+    /// Another replica leads. Called once per leader.
     fn follow(&mut self, leader: &ReplicaIdentity);
 
-    /// The Lease cannot be used, so that it is not known who leads; told once until there is an answer.
+    /// The Lease cannot be accessed, so the leader is unknown. Called once until a request succeeds again.
     fn unknown(&mut self, error: &LeaderError);
 }
 
-/// A request on its way: when it was sent, and what comes of it.
-type Asked = BoxFuture<'static, (Duration, Result<LeaseAnswer, LeaderError>)>;
+/// A request in flight, which yields its send time and its result.
+type PendingRequest = BoxFuture<'static, (Duration, Result<LeaseAnswer, LeaderError>)>;
 
 struct Leader<S, C, T> {
     store: S,
@@ -53,13 +55,13 @@ struct Leader<S, C, T> {
     terms: T,
     is_leading: bool,
     is_retiring: bool,
-    /// The leader that was told last.
-    told: Option<ReplicaIdentity>,
+    /// The leader last passed to [`Terms::follow`].
+    reported_leader: Option<ReplicaIdentity>,
     is_failing: bool,
 }
 
-/// Leads whenever the Lease allows it, until `stop` is over and the Lease is given back. `changes` are hints that something has happened to
-/// the Lease.
+/// Leads whenever the Lease allows it, until `stop` completes and the Lease is released. `changes` yields hints that
+/// the Lease has changed.
 pub async fn lead<S: LeaderStore, C: Clock, T: Terms>(
     (store, clock): (S, C),
     candidate: Candidate,
@@ -73,11 +75,11 @@ pub async fn lead<S: LeaderStore, C: Clock, T: Terms>(
         terms,
         is_leading: false,
         is_retiring: false,
-        told: None,
+        reported_leader: None,
         is_failing: false,
     };
     let (mut changes, mut stop) = (pin!(changes), pin!(stop));
-    let mut asked: Option<Asked> = None;
+    let mut pending_request: Option<PendingRequest> = None;
     loop {
         leader.terms.beat();
         let now = leader.clock.monotonic();
@@ -91,16 +93,19 @@ pub async fn lead<S: LeaderStore, C: Clock, T: Terms>(
             LeaderState::Gone => break,
         }
         if let Some(request) = leader.candidate.request(now) {
-            asked = Some(ask(leader.store.clone(), request, now).boxed());
+            pending_request = Some(send_request(leader.store.clone(), request, now).boxed());
         }
-        let wakes_in = leader.candidate.wakes_at().map_or(ROUND, |at| at.saturating_sub(now));
+        let wakes_in = leader
+            .candidate
+            .wakes_at()
+            .map_or(MAX_LOOP_INTERVAL, |at| at.saturating_sub(now));
         tokio::select! {
             biased;
             () = &mut stop, if !leader.is_retiring => {
                 leader.is_retiring = true;
                 leader.candidate.retire();
             }
-            (sent, answer) = answer(&mut asked) => leader.hear(sent, answer),
+            (sent, answer) = answer(&mut pending_request) => leader.handle_response(sent, answer),
             () = leader.terms.ended(), if leader.is_retiring && leader.is_leading => leader.end(),
             Some(()) = changes.next() => leader.candidate.hint(leader.clock.monotonic()),
             () = leader.clock.sleep(wakes_in) => {}
@@ -113,7 +118,7 @@ impl<S: LeaderStore, C: Clock, T: Terms> Leader<S, C, T> {
         self.terms.lasts(until);
         if !self.is_leading && !self.is_retiring {
             self.is_leading = true;
-            self.told = None;
+            self.reported_leader = None;
             self.terms.begin();
         }
     }
@@ -122,13 +127,13 @@ impl<S: LeaderStore, C: Clock, T: Terms> Leader<S, C, T> {
         let Some(leader) = self.candidate.other_leader(now) else {
             return;
         };
-        if self.told.as_ref() != Some(leader) {
+        if self.reported_leader.as_ref() != Some(leader) {
             self.terms.follow(leader);
-            self.told = Some(leader.clone());
+            self.reported_leader = Some(leader.clone());
         }
     }
 
-    /// The time is over, or another replica has taken the Lease.
+    /// Ends a term that expired, or whose Lease another replica has taken.
     async fn abandon(&mut self) {
         self.terms.lasts(Duration::ZERO);
         if std::mem::take(&mut self.is_leading) {
@@ -137,14 +142,14 @@ impl<S: LeaderStore, C: Clock, T: Terms> Leader<S, C, T> {
         self.candidate.ended(self.clock.monotonic());
     }
 
-    /// Nothing is left of what this replica has done, so that the Lease can be given back (report B46).
+    /// Ends the term after all of its work has finished, so that the Lease can be released (report B46).
     fn end(&mut self) {
         self.is_leading = false;
         self.terms.lasts(Duration::ZERO);
         self.candidate.ended(self.clock.monotonic());
     }
 
-    fn hear(&mut self, sent: Duration, answer: Result<LeaseAnswer, LeaderError>) {
+    fn handle_response(&mut self, sent: Duration, answer: Result<LeaseAnswer, LeaderError>) {
         let heard = match answer {
             Ok(heard) => heard,
             Err(LeaderError::Conflict { .. }) => LeaseAnswer::Conflict,
@@ -160,7 +165,7 @@ impl<S: LeaderStore, C: Clock, T: Terms> Leader<S, C, T> {
     }
 }
 
-async fn ask<S: LeaderStore>(
+async fn send_request<S: LeaderStore>(
     store: S,
     request: Request,
     sent: Duration,
@@ -175,12 +180,12 @@ async fn ask<S: LeaderStore>(
     (sent, answer)
 }
 
-/// The answer, once; never when nothing was asked.
-async fn answer(asked: &mut Option<Asked>) -> (Duration, Result<LeaseAnswer, LeaderError>) {
-    let Some(request) = asked else {
+/// Yields the response to the pending request once. Never completes if there is no request.
+async fn answer(pending_request: &mut Option<PendingRequest>) -> (Duration, Result<LeaseAnswer, LeaderError>) {
+    let Some(request) = pending_request else {
         return std::future::pending().await;
     };
     let answer = request.await;
-    *asked = None;
+    *pending_request = None;
     answer
 }

@@ -1,4 +1,5 @@
-//! The write lease in a planned run: given to a server right before it is opened, and what a target must have to hold it.
+//! The write lease in a planned failover: granting it right before a server is made writable, and checking that a
+//! target can hold it.
 
 use std::time::Duration;
 
@@ -9,13 +10,13 @@ use bloodraven_types::{Group, HolderIdentity, LeaseDuration, LeaseEpoch, LeaseSt
 
 use crate::common::step_context::StepContext;
 
-/// How often the lease is written before the attempt is given up: its former holder gives it back once, and that is all that
-/// may come in between.
-const ATTEMPTS: usize = 4;
-/// A planned failover does not begin while a write to the API server takes this long.
-const SLOW_WRITE: Duration = Duration::from_secs(1);
+/// How often a conflicting grant is attempted. The only expected conflict is a single release by the former holder.
+const MAX_GRANT_ATTEMPTS: usize = 4;
+/// A planned failover does not start while a write to the API server takes this long.
+const SLOW_WRITE_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// The lease as it is, read while other evidence is gathered; it is no proof and needs to be none. Nothing in a group without.
+/// Reads the current lease while other evidence is gathered. The result may be stale, which is safe because writes are
+/// conditional. `None` for a group without a lease.
 pub(crate) async fn known<S: GroupStore>(store: &S, group: &Group) -> Result<Option<WriteLease>, LeaseError> {
     if group.spec.write_lease.enabled {
         store.read_lease(&group.key).await
@@ -24,7 +25,7 @@ pub(crate) async fn known<S: GroupStore>(store: &S, group: &Group) -> Result<Opt
     }
 }
 
-/// The time in which a server that was given the lease may be opened.
+/// The period after a grant in which the server may be made writable.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpeningWindow {
     /// Monotonic; absent in a group without a lease.
@@ -34,17 +35,18 @@ pub(crate) struct OpeningWindow {
 impl OpeningWindow {
     pub(crate) const UNLIMITED: Self = Self { ends: None };
 
-    /// Checked right before the statement that opens the server.
+    /// Must be called right before the statement that makes the server writable.
     pub(crate) fn check(self, clock: &impl Clock) -> Result<(), String> {
         if self.ends.is_some_and(|ends| clock.monotonic() >= ends) {
-            return Err("the lease was given too long ago to open the server on it".to_owned());
+            return Err("the write lease was granted too long ago to make the server writable safely".to_owned());
         }
         Ok(())
     }
 }
 
-/// Writes the grant over `known`. If the answer leaves too little time to open the server, the grant is repeated with a longer duration:
-/// an emergency failover waits for the longer duration, while the server's sidecar still fences after the configured one.
+/// Writes the grant, conditional on `known`. If the response leaves too little time to make the server writable, the
+/// grant is repeated with a longer duration. An emergency failover waits for the longer duration, while the server's
+/// sidecar still fences after the configured one.
 pub(crate) async fn grant<S: GroupStore, C: Clock>(
     store: &S,
     clock: &C,
@@ -73,10 +75,11 @@ pub(crate) async fn grant<S: GroupStore, C: Clock>(
     }
 }
 
-/// Gives the lease to a server by a conditioned write. The caller holds the claim and has proven the former holder's fence.
+/// Grants the lease to a server with a conditional write. The caller holds the claim and has proven the former holder's
+/// fence.
 ///
 /// # Errors
-/// Says why the server must not be opened now.
+/// The reason why the server must not be made writable now.
 pub(crate) async fn give<S: GroupStore, C: Clock>(
     (store, clock): (&S, &C),
     group: &Group,
@@ -87,13 +90,14 @@ pub(crate) async fn give<S: GroupStore, C: Clock>(
         return Ok(OpeningWindow::UNLIMITED);
     }
     let mut known = known.map_err(|error| error.to_string())?;
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_GRANT_ATTEMPTS {
         match grant(store, clock, group, known.as_ref(), to).await {
             Ok(window) => return Ok(window),
             Err(LeaseError::Conflict { .. }) => {
                 let was_free = known.is_some_and(|lease| lease.state == LeaseState::Released);
                 known = store.read_lease(&group.key).await.map_err(|error| error.to_string())?;
-                // A server that an administrator opens takes the lease back: its fence is over.
+                // A server that an administrator makes writable takes the lease back, so its fence is no longer in
+                // effect.
                 let taken = known
                     .as_ref()
                     .filter(|lease| was_free && lease.state == LeaseState::Held);
@@ -106,21 +110,23 @@ pub(crate) async fn give<S: GroupStore, C: Clock>(
             }
         }
     }
-    Err(format!("the write lease could not be given to {to}"))
+    Err(format!("cannot grant the write lease to {to}"))
 }
 
-/// Why the API server is too slow to fence the source: about ten writes lie between the fence and the promotion.
+/// A message if the API server is too slow to fence the source: there are about ten writes between the fence and the
+/// promotion.
 pub(crate) async fn slow_api_server<S: GroupStore, C: Clock>(store: &S, clock: &C, group: &Group) -> Option<String> {
     let lease = known(store, group).await.ok().flatten()?;
     let began = clock.monotonic();
     // A conflict with the holder's renewal takes as long as a write.
     drop(store.rehearse_lease(&group.key, Some(&lease), &lease.content()).await);
-    (clock.monotonic().saturating_sub(began) >= SLOW_WRITE).then(|| {
-format!("a write to the API server takes {SLOW_WRITE:?} or more, and the write outage would last about ten of them; check its latency, etcd and admission webhooks")
+    (clock.monotonic().saturating_sub(began) >= SLOW_WRITE_THRESHOLD).then(|| {
+        format!("a write to the API server takes {SLOW_WRITE_THRESHOLD:?} or more, and the write outage would last about ten times that; check its latency, etcd and admission webhooks")
 })
 }
 
-/// Why a site could not hold the lease once it is primary (X-LEASE-03); nothing when it could, or when there is no lease.
+/// The reason why a site could not hold the lease as primary (X-LEASE-03). `None` if it could, or if the group has no
+/// lease.
 pub(crate) async fn not_ready<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
     ctx: &StepContext<D, S, C>,
     sidecars: &P,
@@ -133,7 +139,7 @@ pub(crate) async fn not_ready<D: Database, S: GroupStore, C: Clock, P: Sidecars>
     let target = &site.name;
     let (guard, status) = futures::join!(guard(ctx, site), sidecars.status(&group.key, site));
     match guard {
-        Err(error) => return Some(format!("the guard of target \"{target}\" cannot be read: {error}")),
+        Err(error) => return Some(format!("cannot read the guard of target \"{target}\": {error}")),
         Ok(Some(problem)) => return Some(format!("target \"{target}\": {problem}")),
         Ok(None) => {}
     }
@@ -146,7 +152,7 @@ pub(crate) async fn not_ready<D: Database, S: GroupStore, C: Clock, P: Sidecars>
     }
 }
 
-/// What keeps the guard of a site that takes writes from its work, in words; nothing when it watches, or when there is no lease.
+/// The reason why a writable site's guard is not working. `None` if it works, or if the group has no lease.
 pub async fn unguarded<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -155,7 +161,7 @@ pub async fn unguarded<D: Database, S: GroupStore, C: Clock>(
     if !group.spec.write_lease.enabled {
         return None;
     }
-    // A server that cannot be asked now is looked at again.
+    // A server that cannot be queried now is checked again later.
     guard(ctx, site).await.ok().flatten().map(str::to_owned)
 }
 
@@ -174,5 +180,5 @@ async fn guard<D: Database, S: GroupStore, C: Clock>(
     Ok(observed.problem())
 }
 
-/// The statement follows the grant at once: a second is far more than it needs.
+/// The statement follows the grant immediately, so a second is far more than it needs.
 const _: () = assert!(OPEN_WITHIN.as_millis() >= 2 * Duration::from_millis(250).as_millis());

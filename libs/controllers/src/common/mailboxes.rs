@@ -6,24 +6,24 @@ use std::hash::Hash;
 use futures::stream::{self, BoxStream, StreamExt};
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-/// How many messages of one group can wait; more are left to the stream, which brings them again.
+/// How many messages of one group can be queued. Further messages are left on the stream, which redelivers them.
 const CAPACITY: usize = 256;
 
-/// The messages for one task. They end when the [`Mailboxes`] are dropped.
+/// The messages for one task. The stream ends when the [`Mailboxes`] are dropped.
 pub type Mailbox<M> = BoxStream<'static, M>;
 
-/// What became of a message for a task.
+/// The result of posting a message.
 #[must_use]
 pub enum Posted<M> {
-    /// It waits for the task.
+    /// The message is queued.
     Taken,
     /// The mailbox is full.
     Full,
-    /// No task served the key. The caller starts one with this mailbox, which has the message.
+    /// No task was serving the key. The caller must start one with this mailbox, which contains the message.
     Opened(Mailbox<M>),
 }
 
-/// The mailboxes, by what their tasks serve. Messages are boxed because a channel takes room for 32 of them at once.
+/// The mailboxes by key. Messages are boxed because a channel allocates space for 32 at a time.
 pub struct Mailboxes<K, M>(HashMap<K, mpsc::Sender<Box<M>>>);
 
 impl<K, M> Default for Mailboxes<K, M> {
@@ -45,7 +45,7 @@ impl<K: Clone + Eq + Hash, M: Send + 'static> Mailboxes<K, M> {
         }
     }
 
-    /// Makes a mailbox with its first message in it. Those of tasks that have ended go.
+    /// Creates a mailbox with its first message, and removes the mailboxes of tasks that have exited.
     fn open(&mut self, key: &K, first: M) -> Posted<M> {
         self.0.retain(|_, sender| !sender.is_closed());
         let (sender, mut receiver) = mpsc::channel(CAPACITY);
@@ -66,7 +66,7 @@ mod tests {
 
     use super::{CAPACITY, Mailboxes, Posted};
 
-    /// A full mailbox keeps its order and holds up no other one, and a task that has ended gets a successor.
+    /// A full mailbox keeps its order and does not block other mailboxes, and a task that has exited is replaced.
     #[test]
     fn each_key_has_a_bounded_mailbox() {
         let mut all = Mailboxes::default();

@@ -1,4 +1,5 @@
-//! What the procedures of several programs share: sessions, the authority lock, the command slot, the context of a step, the groups, who leads.
+//! Code shared by several controllers: sessions, the role lock, the command slot, the step context, watched groups and
+//! leader election.
 
 pub mod admissions;
 pub mod authority;

@@ -1,12 +1,13 @@
-//! Stopping a replica whose source may be gone.
+//! Stops a replica whose source may be gone.
 //!
-//! A source that is lost in the middle of a transfer leaves the beginning of a transaction, and the applier waits for the rest. `STOP REPLICA`
-//! waits a minute for that applier, whatever becomes of its session, which keeps the authority lock meanwhile. Once the receiver hears of
-//! any other server, the applier forgets what it has only in part.
+//! A source that is lost mid-transfer leaves a partial transaction in the relay log, and the applier waits for the
+//! rest. `STOP REPLICA` then waits a minute for that applier, even if its own session is killed, and the session holds
+//! the role lock for that time. The applier discards the partial transaction once the receiver connects to any other
+//! server.
 
 use std::time::Duration;
 
-use bloodraven_failover::gtids::executed_or_received;
+use bloodraven_failover::checks::gtids::executed_or_received;
 use bloodraven_ports::{
     Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource, ServerAddress,
     ServerObservation,
@@ -20,77 +21,79 @@ use crate::common::step_context::StepContext;
 /// How long a receiver may take to connect to another server: about twenty round trips between distant sites.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a killed applier may take to exit.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// How old the applier's position may be: parallel workers tell theirs three times a second.
-const POSITION_AGE: Duration = Duration::from_millis(350);
-/// How long the other sites may take to say what they have: no site takes writes meanwhile.
-const ANSWER: Duration = Duration::from_millis(300);
-/// Between two looks.
-const LOOK_AGAIN: Duration = Duration::from_millis(30);
+const APPLIER_EXIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How stale the applier's position may be: parallel workers report theirs three times a second.
+const MAX_POSITION_AGE: Duration = Duration::from_millis(350);
+/// How long the other sites may take to report their GTID sets. The wait is part of the write outage.
+const PEER_PROBE_TIMEOUT: Duration = Duration::from_millis(300);
+/// Interval between polls of the replication threads.
+const POLL_INTERVAL: Duration = Duration::from_millis(30);
 
-/// What became of the channel.
+/// The effect of [`drop_partial_transaction`] on the channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Forgotten {
-    /// It has the source that it had.
+    /// The channel's source is unchanged.
     Nothing,
-    /// It has another one.
-    AtAnother,
+    /// The channel points at another source.
+    SourceChanged,
 }
 
-/// Before `STOP REPLICA` at a site whose source is lost: lets an applier that waits for the rest of a transaction hear of one of the `others`,
-/// which are looked for only then.
+/// Prepares a site with a lost source for `STOP REPLICA`. If the applier is waiting for the rest of a transaction,
+/// connects the receiver to one of `others`, which is awaited only in that case.
 ///
-/// The receiver stays connected to it. `STOP REPLICA` stops the applier first, so that one in the middle of a transaction gets the rest.
+/// The receiver stays connected. `STOP REPLICA` stops the applier first, so an applier in the middle of a transaction
+/// still gets the rest.
 pub(crate) async fn drop_partial_transaction<S: DatabaseSession>(
     session: &mut S,
     clock: &impl Clock,
     others: impl Future<Output = Vec<ReplicationSource>>,
 ) -> Result<Forgotten, DatabaseError> {
     session.stop_receiver().await?;
-    if !waits_for(session, clock, POSITION_AGE).await? {
+    if !is_still_waiting_after(session, clock, MAX_POSITION_AGE).await? {
         return Ok(Forgotten::Nothing);
     }
     let mut forgotten = Forgotten::Nothing;
     for other in others.await {
-        // An applier that has stopped meanwhile would lose its relay log with the change.
+        // If the applier has stopped in the meantime, changing the source would discard its relay log.
         if !session.waits_for_rest().await? {
             return Ok(forgotten);
         }
-        tracing::info!(site = %session.address().site, host = other.host, port = other.port, "the applier may have the beginning of a transaction whose source is gone; another server makes it forget that");
+        tracing::info!(site = %session.address().site, host = other.host, port = other.port, "the applier may be waiting on a partial transaction from a lost source; connecting to another server to discard it");
         session.receive_from(&other).await?;
-        forgotten = Forgotten::AtAnother;
-        if is_heard(session, clock).await? {
+        forgotten = Forgotten::SourceChanged;
+        if is_receiver_connected(session, clock).await? {
             return Ok(forgotten);
         }
         session.stop_receiver().await?;
     }
-    // In a group of two sites there is no other.
+    // A group of two sites has no other server to connect to.
     if let Err(refused @ DatabaseError::Refused { .. }) = session.end_waiting_appliers().await {
-        tracing::warn!(site = %session.address().site, %refused, "the site cannot be stopped for up to a minute: MySQL waits for the rest of a transaction, and ends its applier only for an account with SYSTEM_USER");
+        tracing::warn!(site = %session.address().site, %refused, "STOP REPLICA may block for up to a minute: the applier is waiting for the rest of a transaction, and killing it requires SYSTEM_USER");
         return Ok(forgotten);
     }
-    waits_for(session, clock, PATIENCE).await?;
+    is_still_waiting_after(session, clock, APPLIER_EXIT_TIMEOUT).await?;
     Ok(forgotten)
 }
 
-/// Whether the applier still waits once that time is over.
-async fn waits_for<S: DatabaseSession>(
+/// Whether the applier is still waiting for the rest of a transaction after `limit`.
+async fn is_still_waiting_after<S: DatabaseSession>(
     session: &mut S,
     clock: &impl Clock,
-    patience: Duration,
+    limit: Duration,
 ) -> Result<bool, DatabaseError> {
-    let end = clock.monotonic().saturating_add(patience);
+    let end = clock.monotonic().saturating_add(limit);
     while session.waits_for_rest().await? {
         if clock.monotonic() >= end {
             return Ok(true);
         }
-        clock.sleep(LOOK_AGAIN).await;
+        clock.sleep(POLL_INTERVAL).await;
     }
     Ok(false)
 }
 
-/// Whether the receiver stays connected to the server that it was pointed to: one that refuses what is asked of it is gone at the second look.
-async fn is_heard<S: DatabaseSession>(session: &mut S, clock: &impl Clock) -> Result<bool, DatabaseError> {
+/// Whether the receiver stays connected to its new source. This takes two polls, because a source that refuses the
+/// request has disconnected by the second.
+async fn is_receiver_connected<S: DatabaseSession>(session: &mut S, clock: &impl Clock) -> Result<bool, DatabaseError> {
     let end = clock.monotonic().saturating_add(CONNECT_TIMEOUT);
     let mut was_connected = false;
     while clock.monotonic() < end {
@@ -103,12 +106,13 @@ async fn is_heard<S: DatabaseSession>(session: &mut S, clock: &impl Clock) -> Re
             return Ok(true);
         }
         was_connected = connected;
-        clock.sleep(LOOK_AGAIN).await;
+        clock.sleep(POLL_INTERVAL).await;
     }
     Ok(false)
 }
 
-/// Whether each channel has a source that goes on sending: what has begun to come in will be whole.
+/// Whether every channel has a source that is still sending, so that a partially received transaction will be
+/// completed.
 pub(crate) fn has_source(group: &Group, channels: &[Channel]) -> bool {
     let is_lost = |channel: &Channel| {
         let is_source = |site: &&SiteSpec| site.host == channel.source_host && site.port == channel.source_port;
@@ -119,8 +123,8 @@ pub(crate) fn has_source(group: &Group, channels: &[Channel]) -> bool {
     !channels.iter().any(is_lost)
 }
 
-/// The servers that have nothing that this one has not: it can hear of them and stays what it is.
-pub(crate) async fn without_news<D: Database, S: GroupStore, C: Clock>(
+/// The servers that have no transactions beyond this server's, so that connecting to them does not change its data.
+pub(crate) async fn sources_without_new_transactions<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     own: &ServerObservation,
@@ -128,7 +132,7 @@ pub(crate) async fn without_news<D: Database, S: GroupStore, C: Clock>(
     let Some(own_set) = executed_or_received(own) else {
         return Vec::new();
     };
-    let answers = probe::sites_within(ctx, group, &[], ANSWER).await;
+    let answers = probe::sites_within(ctx, group, &[], PEER_PROBE_TIMEOUT).await;
     let others = answers.iter().filter_map(|(name, answer)| {
         let answer = answer
             .as_ref()
@@ -138,7 +142,8 @@ pub(crate) async fn without_news<D: Database, S: GroupStore, C: Clock>(
         adds_nothing.then(|| group.site(name)).flatten()
     });
     let mut others: Vec<ReplicationSource> = others.map(source).collect();
-    // The old source comes last: once it has started again it may lack what it had sent, and refuses.
+    // Try the old source last: after a restart it may lack transactions that it had sent, and then refuses the
+    // connection.
     others.sort_by_key(|other| {
         let mut channels = own.channels.iter();
         channels.any(|channel| channel.source_host == other.host && channel.source_port == other.port)
@@ -146,7 +151,7 @@ pub(crate) async fn without_news<D: Database, S: GroupStore, C: Clock>(
     others
 }
 
-/// A site's server as the others replicate from it.
+/// The address at which other sites replicate from this site.
 pub(crate) fn source(site: &SiteSpec) -> ReplicationSource {
     let ServerAddress { host, port, .. } = ServerAddress::client(site);
     ReplicationSource { host, port }

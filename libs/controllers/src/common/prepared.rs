@@ -1,8 +1,9 @@
-//! XA transactions that are prepared on a former primary. No fence stops their `XA COMMIT` there, so administrators are told of them (X-FEN-04).
+//! Reports prepared XA transactions on a former primary to administrators, because a fence cannot block their
+//! `XA COMMIT` (X-FEN-04).
 
 use std::time::Duration;
 
-use bloodraven_failover::preflight;
+use bloodraven_failover::checks::preflight;
 use bloodraven_ports::{Clock, Database, DatabaseSession, GroupStore, ServerAddress};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{EventReason, Group, SiteName};
@@ -10,22 +11,23 @@ use bloodraven_types::{EventReason, Group, SiteName};
 use crate::common::step_context::StepContext;
 use crate::common::time::timeout;
 
-/// What is prepared at a site; nothing where it does not say so within `patience`, or the account may not see it.
+/// The ids of the XA transactions prepared on a site. Empty if the site does not respond within `limit`, or the account
+/// may not list them.
 pub(crate) async fn at<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     site: &SiteSpec,
-    patience: Duration,
+    limit: Duration,
 ) -> Vec<String> {
-    let look = async {
+    let query = async {
         let mut session = ctx.sessions.checked(&ServerAddress::administrative(site)).await.ok()?;
         let prepared = session.prepared().await.ok()?;
         ctx.sessions.put(session);
         prepared
     };
-    timeout(&ctx.clock, patience, look).await.flatten().unwrap_or_default()
+    timeout(&ctx.clock, limit, query).await.flatten().unwrap_or_default()
 }
 
-/// Names what a failover leaves prepared.
+/// Logs and emits an Event for the prepared XA transactions that a failover leaves behind.
 pub(crate) async fn tell<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -36,10 +38,10 @@ pub(crate) async fn tell<D: Database, S: GroupStore, C: Clock>(
         return;
     }
     let message = format!(
-        "XA transactions are prepared on \"{site}\", which was primary, and no fence stops their XA COMMIT there: {}; let their coordinator end \
-         them at the site that takes writes: what it commits on a fenced site is on no other one",
+        "XA transactions are prepared on the former primary \"{site}\", and a fence cannot block their XA COMMIT there: {}; have their coordinator resolve \
+         them on the writable site, because a commit on a fenced site reaches no other site",
         preflight::listed(ids)
     );
-    tracing::warn!(group = %group.key, %site, prepared = ids.len(), "a failover leaves prepared XA transactions behind");
+    tracing::warn!(group = %group.key, %site, prepared = ids.len(), "failover left prepared XA transactions on the former primary");
     ctx.store.emit(group, EventReason::DataLossDetected, &message).await;
 }

@@ -1,9 +1,9 @@
-//! One look at several sites at once, each with its own answer: the slowest never hides the others.
+//! Probes several sites in parallel. Each has its own result and timeout, so that a slow site never hides the others.
 
 use std::time::Duration;
 
-use bloodraven_failover::detection::Look;
-use bloodraven_failover::judge::{Answer, Answers};
+use bloodraven_failover::checks::judge::{Answer, Answers};
+use bloodraven_failover::health::detection::Look;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, SiteName, SiteState};
@@ -12,58 +12,59 @@ use crate::common::sessions::Sessions;
 use crate::common::step_context::StepContext;
 use crate::common::time::timeout;
 
-/// How long a site may take to answer a look. Looks are taken while no application can write, so a hung site must not add its statement and
-/// connect timeouts to the outage (report B34); a caller that needs the answer asks again.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// What the sites answered is asked again when a server would be opened on it later than this: the slowest answer, and a claim that was read at
-/// once. While an API server is silent another site may have been opened.
-const ANSWERS_HOLD_FOR: Duration = Duration::from_secs(3);
-/// How long a site may take to answer again, on the session that its first answer left open.
+/// How long a site may take to respond to a probe. Probes run during the write outage, so a hung site must not add its
+/// statement and connect timeouts to it (report B34). A caller that needs the response probes again.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Probe results older than this are refreshed before a server is made writable: another site may have become writable
+/// while the API server was unresponsive. The value covers the slowest probe plus a prompt read of the claim.
+const MAX_PROBE_AGE: Duration = Duration::from_secs(3);
+/// How long a site may take to respond to the refresh, which reuses the session of the first probe.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(400);
 /// `ER_CON_COUNT_ERROR` and `ER_TOO_MANY_USER_CONNECTIONS`.
 const TOO_MANY_SESSIONS: [u16; 2] = [1040, 1203];
 
-/// Asks every site of the group but `except`, in parallel.
+/// Probes every site of the group except those in `except`, in parallel.
 pub async fn sites<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     except: &[&SiteName],
 ) -> Answers {
-    sites_within(ctx, group, except, PATIENCE).await
+    sites_within(ctx, group, except, PROBE_TIMEOUT).await
 }
 
-/// The same for a caller that has less time: a site that needs longer than this counts as silent.
+/// Like [`sites`], with a custom time limit. A site that takes longer counts as unresponsive.
 pub async fn sites_within<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     except: &[&SiteName],
-    patience: Duration,
+    limit: Duration,
 ) -> Answers {
     let asked = group.spec.sites.iter().filter(|site| !except.contains(&&site.name));
-    let answers = asked.map(|site| async move { (site.name.clone(), one_within(ctx, site, patience).await) });
+    let answers = asked.map(|site| async move { (site.name.clone(), one_within(ctx, site, limit).await) });
     futures::future::join_all(answers).await.into_iter().collect()
 }
 
-/// Asks one site.
+/// Probes one site.
 pub async fn one<D: Database, S: GroupStore, C: Clock>(ctx: &StepContext<D, S, C>, site: &SiteSpec) -> Answer {
-    one_within(ctx, site, PATIENCE).await
+    one_within(ctx, site, PROBE_TIMEOUT).await
 }
 
-/// New answers, if those that were asked for at `began` are too old to open a server on. A slow API server ages them on every attempt, so
-/// the sites are asked again after the lease was written, and briefly: the time to open the server is running.
-pub(crate) async fn refreshed<D: Database, S: GroupStore, C: Clock>(
+/// Probes again if the results requested at `began` are too old to make a server writable. A slow API server would age
+/// them on every attempt, so the refresh comes after the lease is written. Its timeout is short, because the opening
+/// window is already running.
+pub(crate) async fn refresh_if_stale<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     except: &[&SiteName],
     began: Duration,
 ) -> Option<Answers> {
-    if ctx.clock.monotonic().saturating_sub(began) <= ANSWERS_HOLD_FOR {
+    if ctx.clock.monotonic().saturating_sub(began) <= MAX_PROBE_AGE {
         return None;
     }
     Some(sites_within(ctx, group, except, REFRESH_TIMEOUT).await)
 }
 
-/// What an answer says of a site's server, as the status tells it.
+/// The site state that a probe result corresponds to in the status.
 pub fn state(answer: Option<&Answer>) -> SiteState {
     match answer {
         Some(Ok(server)) if server.is_writable() => SiteState::Writable,
@@ -76,15 +77,15 @@ pub fn state(answer: Option<&Answer>) -> SiteState {
 async fn one_within<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     site: &SiteSpec,
-    patience: Duration,
+    limit: Duration,
 ) -> Answer {
-    match within(ctx, site, patience).await {
+    match observe_within(ctx, site, limit).await {
         Some(answer) => answer.map_err(|error| error.to_string()),
-        None => Err(format!("{} does not answer within {patience:?}", site.name)),
+        None => Err(format!("{} did not respond within {limit:?}", site.name)),
     }
 }
 
-/// What the server of one site does now, for a program that reaches none.
+/// The current state of one site's server, on behalf of a controller that has no database connections.
 pub async fn state_now<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -96,40 +97,41 @@ pub async fn state_now<D: Database, S: GroupStore, C: Clock>(
     }
 }
 
-/// Looks at one site for its detector, within the look's own deadline (reports B36, B38). A server that refuses a session for
-/// having too many answers, and so lives; one that is too old does too.
+/// Probes one site for its failure detector, within the probe's own deadline (reports B36, B38). A server that refuses
+/// the session with "too many connections", or whose version is unsupported, has responded and is therefore alive.
 pub async fn detect<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     site: &SiteSpec,
     deadline: Duration,
 ) -> Look {
-    match within(ctx, site, deadline).await {
+    match observe_within(ctx, site, deadline).await {
         Some(Ok(observation)) => Look::Answered(Box::new(observation)),
         Some(Err(error @ DatabaseError::Refused { code, .. })) if TOO_MANY_SESSIONS.contains(&code) => {
             Look::Saturated(error.to_string())
         }
         Some(Err(error @ DatabaseError::Unsupported { .. })) => Look::Saturated(error.to_string()),
         Some(Err(error)) => Look::Silent(error.to_string()),
-        None => Look::Silent(format!("{} does not answer within {deadline:?}", site.name)),
+        None => Look::Silent(format!("{} did not respond within {deadline:?}", site.name)),
     }
 }
 
-async fn within<D: Database, S: GroupStore, C: Clock>(
+async fn observe_within<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     site: &SiteSpec,
     deadline: Duration,
 ) -> Option<Result<ServerObservation, DatabaseError>> {
     let address = ServerAddress::administrative(site);
-    let answer = timeout(&ctx.clock, deadline, look(&ctx.sessions, &address)).await;
+    let answer = timeout(&ctx.clock, deadline, observe_server(&ctx.sessions, &address)).await;
     if answer.is_none() {
-        // What is idle there hangs as well.
+        // The other idle sessions to this server are hung too.
         ctx.sessions.forget(&address);
     }
     answer
 }
 
-/// A session that was cut while it was idle is no answer of the server: then a new one is opened.
-async fn look<D: Database>(
+/// Reads the server's state. A session that was dropped while idle says nothing about the server, so the read is
+/// retried on another.
+async fn observe_server<D: Database>(
     sessions: &Sessions<D>,
     address: &ServerAddress,
 ) -> Result<ServerObservation, DatabaseError> {

@@ -1,5 +1,6 @@
-//! How often a follower's threads are started again after an error: less and less often. A start forgets the error, so that one which
-//! comes back each time would never be seen, and the primary would be asked for the same transactions again each second.
+//! Exponential backoff for restarting a replica's threads after an error. A restart clears the error, so without
+//! backoff a recurring error would never be visible, and the primary would be asked for the same transactions every
+//! second.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,13 +8,13 @@ use std::time::Duration;
 
 use bloodraven_types::{GroupKey, SiteName};
 
-/// The first pause, which doubles each time.
-const FIRST: Duration = Duration::from_secs(1);
-const LONGEST: Duration = Duration::from_secs(60);
-/// A follower that has needed no start for this long beyond its pause has got over it.
-const WELL: Duration = Duration::from_secs(60);
+/// The first delay, which doubles with each restart.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// A replica that needs no restart for this long beyond its delay has recovered.
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
-/// The starts of this process.
+/// The restarts made by this process.
 #[derive(Clone, Debug, Default)]
 pub struct Restarts(Arc<Mutex<BTreeMap<(GroupKey, SiteName), Restart>>>);
 
@@ -24,20 +25,20 @@ struct Restart {
 }
 
 impl Restarts {
-    /// Whether the threads of a follower may be started again at `now`, monotonic. If so, it counts as done.
+    /// Whether a replica's threads may be restarted at the monotonic time `now`. If so, records the restart.
     pub fn begin(&self, group: &GroupKey, site: &SiteName, now: Duration) -> bool {
-        self.begin_within(LONGEST, group, site, now)
+        self.begin_within(MAX_BACKOFF, group, site, now)
     }
 
-    /// Like `begin`, with a pause of at most `longest`.
+    /// Like `begin`, with a delay of at most `longest`.
     pub(crate) fn begin_within(&self, longest: Duration, group: &GroupKey, site: &SiteName, now: Duration) -> bool {
         let mut restarts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (group.clone(), site.clone());
         let since = |last: &Restart| now.saturating_sub(last.at);
         let pause = match restarts.get(&key) {
             Some(last) if since(last) < last.pause.min(longest) => return false,
-            Some(last) if since(last) < last.pause + WELL => (last.pause * 2).min(LONGEST),
-            Some(_) | None => FIRST,
+            Some(last) if since(last) < last.pause + BACKOFF_RESET_AFTER => (last.pause * 2).min(MAX_BACKOFF),
+            Some(_) | None => INITIAL_BACKOFF,
         };
         restarts.insert(key, Restart { at: now, pause });
         true
@@ -48,8 +49,8 @@ impl Restarts {
 mod tests {
     use super::*;
 
-    /// The starts of ten minutes of errors are a dozen and not six hundred; a follower that was well for a while begins anew, and no
-    /// other site waits for it.
+    /// Ten minutes of errors cause about a dozen restarts, not six hundred. The backoff resets after a healthy period,
+    /// and is separate for each site.
     #[test]
     fn starts_become_rare() {
         let restarts = Restarts::default();

@@ -1,8 +1,8 @@
-//! Opening a server for writes and starting a replica, each in the order that `spec.durability` asks for.
+//! Makes a server writable or starts a replica, each in the order that `spec.durability` requires.
 //!
-//! A server that is opened waits for acknowledgements before its first commit: it is never seen writable without. A server that is made a
-//! replica stops waiting for them, since no site acknowledges what its applier commits. That takes a second, so its receiver is started
-//! before.
+//! A new primary enables semi-sync before its first commit, so it is never writable without it. A server that becomes a
+//! replica disables the source side of semi-sync, because no site acknowledges its applier's commits. Disabling takes a
+//! second, so the receiver is started first.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use bloodraven_types::{Group, GroupSpec};
 
 use crate::common::partial_transaction::drop_partial_transaction;
 
-/// Opens the server.
+/// Makes the server writable.
 pub(crate) async fn open_for_writes<S: DatabaseSession>(
     session: &mut S,
     spec: &GroupSpec,
@@ -23,8 +23,8 @@ pub(crate) async fn open_for_writes<S: DatabaseSession>(
     session.open_for_writes().await
 }
 
-/// Stops the replica that is to take the writes of a lost primary. A backup's lock keeps its applier from being stopped for as long as the
-/// copy takes, and no application can write meanwhile: so the backup is ended, and named.
+/// Stops replication on the target of an emergency failover. A backup lock would block that, and so extend the write
+/// outage, for the length of the backup. The backup is therefore killed and logged.
 pub(crate) async fn stop_for_emergency<S: DatabaseSession>(
     session: &mut S,
     clock: &impl Clock,
@@ -41,9 +41,9 @@ pub(crate) async fn stop_for_emergency<S: DatabaseSession>(
         }
         match session.kill(blocker.id).await {
             Ok(()) => {
-                tracing::warn!(site = %session.address().site, session = blocker.id, user = blocker.user, what = blocker.what, "ended a backup: its lock kept the site from being promoted, and no site takes writes");
+                tracing::warn!(site = %session.address().site, session = blocker.id, user = blocker.user, what = blocker.what, "killed a backup whose lock blocked the promotion during a write outage");
             }
-            // The next attempt to stop says what is in the way.
+            // The next `STOP REPLICA` reports the obstacle.
             Err(error) if error.is_denied_kill() => {}
             Err(error) => return Err(error),
         }
@@ -51,7 +51,7 @@ pub(crate) async fn stop_for_emergency<S: DatabaseSession>(
     session.stop_replica().await
 }
 
-/// Lets a replica that is on record as an acknowledger acknowledge from its next connection on.
+/// Enables semi-sync acknowledgements, from the next connection on, if the replica is recorded as an acknowledger.
 pub(crate) async fn enable_acknowledgements<S: DatabaseSession>(
     session: &mut S,
     group: &Group,
@@ -66,7 +66,8 @@ pub(crate) async fn enable_acknowledgements<S: DatabaseSession>(
     Ok(())
 }
 
-/// Starts both threads of a replica whose source has just been set. One that may acknowledge does so from the first moment on.
+/// Starts both threads of a replica whose source has just been set. An acknowledger sends acknowledgements from the
+/// start.
 pub(crate) async fn start_replica<S: DatabaseSession>(session: &mut S, group: &Group) -> Result<(), DatabaseError> {
     if durability::wait_count(&group.spec).is_some() {
         enable_acknowledgements(session, group).await?;

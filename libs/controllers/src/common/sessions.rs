@@ -1,4 +1,4 @@
-//! Warm sessions: opened and authenticated before they are needed, so that no handshake is on the write-outage path.
+//! A pool of sessions that are opened and authenticated in advance, so that no handshake adds to the write outage.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -10,7 +10,7 @@ use bloodraven_types::{Group, SiteName};
 /// At most this many idle sessions are kept for one server: one each to act, to probe and to inspect.
 const IDLE_PER_SERVER: usize = 3;
 
-/// Idle sessions by server. A session is out of the map while it is used, and comes back only when it is sound.
+/// Idle sessions by server. A session leaves the pool while in use, and is returned only if it is healthy.
 pub struct Sessions<D: Database> {
     database: D,
     idle: Arc<Mutex<BTreeMap<ServerAddress, Vec<D::Session>>>>,
@@ -26,7 +26,7 @@ impl<D: Database> Clone for Sessions<D> {
 }
 
 impl<D: Database> Sessions<D> {
-    /// No session yet.
+    /// Creates an empty pool.
     pub fn new(database: D) -> Self {
         Self {
             database,
@@ -34,49 +34,50 @@ impl<D: Database> Sessions<D> {
         }
     }
 
-    /// Makes sure that a sound idle session to every site of the group is there. Sites that do not answer are left out: the procedure that
-    /// needs one finds that out.
+    /// Ensures a healthy idle session to every site of the group. Unresponsive sites are skipped; the procedure that
+    /// needs one gets the error.
     pub async fn warm(&self, group: &Group) {
         let checks = group.spec.sites.iter().map(|site| async {
             let address = ServerAddress::administrative(site);
             match self.checked(&address).await {
                 Ok(session) => self.put(session),
-                Err(error) => tracing::debug!(%address, %error, "no session kept warm"),
+                Err(error) => tracing::debug!(%address, %error, "cannot open a session in advance"),
             }
         });
         futures::future::join_all(checks).await;
     }
 
-    /// A session that was sound when it was last used, or a new one. It may have been cut since: the first statement tells.
+    /// An idle session, or a new one. An idle session may have been dropped since its last use, which the first
+    /// statement reveals.
     ///
     /// # Errors
     /// When no session can be opened.
     pub async fn take(&self, address: &ServerAddress) -> Result<D::Session, DatabaseError> {
-        match self.idle_one(address) {
+        match self.pop_idle(address) {
             Some(session) => Ok(session),
             None => self.database.open(address).await,
         }
     }
 
-    /// A session whose server has just answered on it: an idle one that was cut meanwhile is replaced by a new one.
+    /// A session on which the server has just responded. An idle session that was dropped is replaced with a new one.
     ///
     /// # Errors
     /// When no session can be opened.
     pub async fn checked(&self, address: &ServerAddress) -> Result<D::Session, DatabaseError> {
-        if let Some(session) = self.idle_one(address)
-            && let Ok(session) = self.sound(session).await
+        if let Some(session) = self.pop_idle(address)
+            && let Ok(session) = self.ping_idle(session).await
         {
             return Ok(session);
         }
         self.database.open(address).await
     }
 
-    /// An idle session on which its server still answers. Where one was cut or hangs so do the others, and each would cost its timeout, so
-    /// none of them is asked.
+    /// Pings an idle session. If it was dropped or hangs, the server's other idle sessions are discarded too: they
+    /// share its fate, and each would cost a timeout.
     ///
     /// # Errors
-    /// When there was no answer on it.
-    pub(crate) async fn sound(&self, mut session: D::Session) -> Result<D::Session, DatabaseError> {
+    /// If the server does not respond on the session.
+    pub(crate) async fn ping_idle(&self, mut session: D::Session) -> Result<D::Session, DatabaseError> {
         match session.ping().await {
             Ok(()) => Ok(session),
             Err(error) => {
@@ -86,8 +87,8 @@ impl<D: Database> Sessions<D> {
         }
     }
 
-    /// An idle session to a site, wherever the site was when it was opened: for a look that begins before the group has been read.
-    /// Whether it is [sound](Self::sound) is not known.
+    /// An idle session to a site, at the address that the site had when the session was opened. For a probe that starts
+    /// before the group has been read. The session has not been [pinged](Self::ping_idle).
     pub(crate) fn idle_to(&self, site: &SiteName) -> Option<D::Session> {
         let mut idle = self.lock();
         let (_, sessions) = idle
@@ -96,15 +97,15 @@ impl<D: Database> Sessions<D> {
         sessions.pop()
     }
 
-    /// Logs in with the replication account and leaves again.
+    /// Logs in with the replication account and disconnects.
     ///
     /// # Errors
-    /// When the server does not take it.
+    /// If the server rejects the login.
     pub async fn try_replication_login(&self, address: &ServerAddress) -> Result<(), DatabaseError> {
         self.database.try_replication_login(address).await
     }
 
-    /// How a server that follows none yet will be connected to its source.
+    /// The TLS settings for a server that has no replication channel yet.
     pub fn configured_tls(&self) -> ChannelTls {
         self.database.configured_tls()
     }
@@ -115,7 +116,7 @@ impl<D: Database> Sessions<D> {
         drop(forgotten);
     }
 
-    /// Gives a sound session back.
+    /// Returns a healthy session to the pool.
     pub fn put(&self, session: D::Session) {
         let mut idle = self.lock();
         let kept = idle.entry(session.address().clone()).or_default();
@@ -124,12 +125,12 @@ impl<D: Database> Sessions<D> {
         }
     }
 
-    fn idle_one(&self, address: &ServerAddress) -> Option<D::Session> {
+    fn pop_idle(&self, address: &ServerAddress) -> Option<D::Session> {
         self.lock().get_mut(address).and_then(Vec::pop)
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<ServerAddress, Vec<D::Session>>> {
-        // Nothing panics under this lock; if something did, the idle sessions are still sound.
+        // Nothing panics under this lock; if something did, the idle sessions would still be valid.
         self.idle.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 }

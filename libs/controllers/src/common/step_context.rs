@@ -1,11 +1,11 @@
-//! What every procedure works with: the ports, the warm sessions, its command, and how it learns that it is no longer wanted.
+//! The context of every procedure: the ports, the session pool, its command and its cancellation flag.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bloodraven_failover::claim::{self, NotLive};
 use bloodraven_failover::deadlines;
+use bloodraven_failover::ownership::claim::{self, NotLive};
 use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, StoreError};
 use bloodraven_types::{Group, GroupKey, RunRef, Timestamp};
 
@@ -15,8 +15,9 @@ use crate::common::errant::ErrantProofs;
 use crate::common::restarts::Restarts;
 use crate::common::sessions::Sessions;
 
-/// A claim that was read longer ago than this is read once more before a role changes: something else may have taken its time since.
-pub(crate) const CLAIM_HOLDS_FOR: Duration = Duration::from_millis(100);
+/// A claim read longer ago than this is read again before a role change, because it may have changed during a slow
+/// operation.
+pub(crate) const CLAIM_READ_MAX_AGE: Duration = Duration::from_millis(100);
 
 /// The ports that a procedure works with.
 #[derive(Clone)]
@@ -25,83 +26,86 @@ pub struct StepContext<D: Database, S: GroupStore, C: Clock> {
     pub sessions: Sessions<D>,
     /// Uncached reads of the group.
     pub store: S,
-    /// Time.
+    /// The clock.
     pub clock: C,
-    /// What was seen of runs that wait.
+    /// The state of runs that wait in admission.
     pub admissions: Admissions,
-    /// When followers were started again.
+    /// The restart backoff of replicas.
     pub restarts: Restarts,
-    /// Which followers have the applications' tables.
+    /// The servers known to have application tables.
     pub copies: Copies,
     /// Which errant transactions change no data.
     pub errant: ErrantProofs,
 }
 
-/// One command as it reached this process.
+/// A command as received by this process.
 #[derive(Clone, Debug)]
 pub struct GivenCommand<C> {
     /// The run and the revision that the command was derived from.
     pub about: RunRef,
     /// The command.
     pub command: C,
-    /// Whether this process was watching the run before the command was given and has the first copy of it: then
-    /// nothing of it can have been carried out by an earlier process.
+    /// Whether this process was already watching the run when the command was issued, and received the original
+    /// delivery. If so, no earlier process can have executed any part of it.
     pub first_hand: bool,
 }
 
-/// Set once the record has moved on: the procedure stops at its next look, never in the middle of a statement.
+/// Set once the record has moved on. The procedure stops at its next check of the flag, never in the middle of a
+/// statement.
 #[derive(Clone, Debug, Default)]
-pub struct CancelFlag(Arc<Wanted>);
+pub struct CancelFlag(Arc<CancelState>);
 
 #[derive(Debug, Default)]
-struct Wanted {
-    no_longer: AtomicBool,
-    process_ends: AtomicBool,
+struct CancelState {
+    is_cancelled: AtomicBool,
+    is_shutting_down: AtomicBool,
 }
 
-/// What one attempt can say about a server's silence: less than the window, since nothing in it is waited for that long.
-const LONGEST_SILENCE: Duration = deadlines::LOSS_WINDOW.saturating_sub(Duration::from_secs(1));
+/// The most that one attempt can add to a loss window. It is less than the window, because no timeout in an attempt is
+/// that long.
+const MAX_SILENCE_PER_ATTEMPT: Duration = deadlines::LOSS_WINDOW.saturating_sub(Duration::from_secs(1));
 
-/// Counts how long a server has been silent (PF-LOS-01).
+/// Measures how long a server has been unresponsive (PF-LOS-01).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LossWindow {
     silent_since: Option<Duration>,
 }
 
-/// Why a procedure did nothing. Logged by the loop that carries out the commands, never told: the record has moved on by itself.
+/// Why a procedure stopped without a result. The command loop logs it but reports no fact, because the record has
+/// already moved on.
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
-    /// The record does not ask for it any more.
+    /// The record no longer requests the command.
     #[error(transparent)]
     NotLive(#[from] NotLive),
-    /// The object is gone.
-    #[error("the group is gone: {0}")]
+    /// The group was deleted.
+    #[error("the group no longer exists: {0}")]
     Gone(#[source] StoreError),
-    /// A newer record or the end of the process.
-    #[error("the record has moved on")]
+    /// A newer record superseded the command, or the process is shutting down.
+    #[error("cancelled by a newer record or by shutdown")]
     Cancelled,
 }
 
 impl CancelFlag {
-    /// From now on the procedure is no longer wanted.
+    /// Cancels the procedure.
     pub fn set(&self) {
-        self.0.no_longer.store(true, Ordering::Release);
+        self.0.is_cancelled.store(true, Ordering::Release);
     }
 
-    /// The same, since this process ends: the record still asks for it, and the next process carries it out.
-    pub fn set_by_the_end(&self) {
-        self.0.process_ends.store(true, Ordering::Release);
+    /// Cancels the procedure for shutdown. The record still requests the command, and the next process executes it.
+    pub fn set_for_shutdown(&self) {
+        self.0.is_shutting_down.store(true, Ordering::Release);
         self.set();
     }
 
-    /// Whether it is no longer wanted.
+    /// Whether the procedure was cancelled.
     pub fn is_set(&self) -> bool {
-        self.0.no_longer.load(Ordering::Acquire)
+        self.0.is_cancelled.load(Ordering::Acquire)
     }
 
-    /// Whether that is so because this process ends.
-    pub fn process_ends(&self) -> bool {
-        self.0.process_ends.load(Ordering::Acquire)
+    /// Whether the procedure was cancelled because this process is shutting down.
+    pub fn is_shutting_down(&self) -> bool {
+        self.0.is_shutting_down.load(Ordering::Acquire)
     }
 }
 
@@ -129,32 +133,33 @@ impl GivenCommand<()> {
 }
 
 impl LossWindow {
-    /// Whether the last attempt was answered.
+    /// Whether the server responded to the last attempt.
     pub const fn is_answering(&self) -> bool {
         self.silent_since.is_none()
     }
 
-    /// The server answered.
+    /// Records a response, which resets the window.
     pub fn answered(&mut self) {
         self.silent_since = None;
     }
 
-    /// An attempt that began at `began` had no answer at `now`, both monotonic. The silence counts from the beginning: a hung
-    /// server lets an attempt last as long as its timeouts. One that lasted longer says that this process stood still, which
-    /// is no silence of the server. Whether the window is over.
+    /// Records that an attempt started at `began` had no response at `now`, both monotonic, and returns whether the
+    /// window has expired. The time counts from `began`, because a hung server makes an attempt last as long as its
+    /// timeouts. Time beyond those timeouts means that this process was frozen, and does not count against the server.
     pub fn silent(&mut self, began: Duration, now: Duration) -> bool {
-        let began = began.max(now.saturating_sub(LONGEST_SILENCE));
+        let began = began.max(now.saturating_sub(MAX_SILENCE_PER_ATTEMPT));
         let since = *self.silent_since.get_or_insert(began);
         now.saturating_sub(since) >= deadlines::LOSS_WINDOW
     }
 
-    /// How long the server has been silent.
+    /// How long the server has been unresponsive.
     pub fn silence(&self, now: Duration) -> Duration {
         self.silent_since
             .map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }
 
-    /// Takes an error into account: only silence counts. Whether the window is over.
+    /// Records an error, and returns whether the window has expired. Only a missing response counts; any other error
+    /// resets the window.
     pub fn failed(&mut self, error: &DatabaseError, began: Duration, now: Duration) -> bool {
         if error.is_no_answer() {
             self.silent(began, now)
@@ -166,7 +171,7 @@ impl LossWindow {
 }
 
 impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
-    /// The context of a process that has just begun: no session is open, and nothing was seen.
+    /// The context of a newly started process, with no sessions and no history.
     pub fn new(database: D, store: S, clock: C) -> Self {
         Self {
             sessions: Sessions::new(database),
@@ -179,8 +184,8 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
         }
     }
 
-    /// Opens sessions to the group's sites, so that no handshake is on the write-outage path. Best effort: a procedure that finds none
-    /// opens one itself.
+    /// Opens sessions to the group's sites, so that no handshake adds to the write outage. Best effort: a procedure
+    /// that finds no session opens its own.
     pub async fn warm(&self, group: &GroupKey) {
         if let Ok(group) = self.store.get(group).await {
             self.sessions.warm(&group).await;
@@ -199,8 +204,9 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
         Ok(())
     }
 
-    /// The claim, read uncached, must still be the one that the command was given under (PF-CLM-04). An API server that does not answer is
-    /// asked again until the deadline: no proof, no statement.
+    /// Reads the group uncached, and verifies that the claim is still the one that the command was issued under
+    /// (PF-CLM-04). Retries an unresponsive API server until the deadline, because no statement may be sent without
+    /// this proof.
     ///
     /// # Errors
     /// When the record has moved on.
@@ -214,7 +220,7 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
                 }
                 Err(error @ StoreError::NotFound { .. }) => return Err(Refused::Gone(error)),
                 Err(error) => {
-                    tracing::warn!(group = %about.group, %error, "the claim cannot be read; nothing is sent until it can");
+                    tracing::warn!(group = %about.group, %error, "cannot read the claim; no statement is sent to MySQL until the read succeeds");
                     if self.clock.now() >= deadline {
                         return Err(NotLive::DeadlinePassed { deadline }.into());
                     }
@@ -230,15 +236,16 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
 mod tests {
     use super::*;
 
-    /// A process that stood still for longer than the window has seen one attempt fail: that is no lost server. One that is
-    /// silent through several is. spec: PF-LOS-01
+    /// One failed attempt does not make a server lost, even if this process was frozen for longer than the window.
+    /// Several consecutive failures do.
+    /// spec: PF-LOS-01
     #[test]
     fn standing_still_loses_no_server() {
         let seconds = Duration::from_secs;
         let mut window = LossWindow::default();
         assert!(
             !window.silent(seconds(100), seconds(140)),
-            "it may have answered long ago"
+            "the server may have responded long ago"
         );
         window.answered();
         assert!(!window.silent(seconds(150), seconds(155)));

@@ -1,4 +1,4 @@
-//! Stopping what a follower receives from a lost primary.
+//! Stops a replica's receiver after its primary is lost.
 
 use std::time::Duration;
 
@@ -7,30 +7,31 @@ use bloodraven_types::{RunRef, SiteName};
 
 use crate::common::step_context::{CancelFlag, StepContext};
 
-/// How long the old primary may take where it is proven to have stopped: nothing depends on its answer.
-pub(crate) const STOPPED: Duration = Duration::from_millis(300);
+/// How long to wait for a site whose response is not required, such as an old primary that is proven to have stopped.
+pub(crate) const OPTIONAL_PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Stops what one follower receives: `stop` does it under the server's authority lock, and gives the session back with whether it is stopped.
+/// Stops one replica's receiver by calling `stop` under the server's role lock. `stop` returns the session, and whether
+/// the receiver is stopped.
 pub(crate) async fn stop_one<D: Database, S: GroupStore, C: Clock, F>(
     ctx: &StepContext<D, S, C>,
     (about, cancel): (&RunRef, &CancelFlag),
-    (site, patience): (&SiteName, Duration),
+    (site, limit): (&SiteName, Duration),
     stop: impl FnOnce(D::Session) -> F,
 ) -> bool
 where
     F: Future<Output = Result<(D::Session, bool), DatabaseError>>,
 {
-    let deadline = ctx.clock.now().after(patience);
+    let deadline = ctx.clock.now().after(limit);
     let Ok(taken) = ctx.authority(site, about, deadline, cancel).await else {
         return false;
     };
     match stop(taken.session).await {
         Ok((session, stopped)) => {
-            ctx.give_back(session).await;
+            ctx.release_role_lock(session).await;
             stopped
         }
         Err(error) => {
-            tracing::debug!(%site, %error, "what a follower receives is not stopped yet");
+            tracing::debug!(%site, %error, "cannot stop the replica's receiver yet");
             false
         }
     }

@@ -1,4 +1,4 @@
-//! The groups that a program looks after: the tasks of each are given its latest version, and end when it is gone.
+//! The groups that a controller manages. Each group's tasks receive its latest version, and exit when it is deleted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,60 +7,67 @@ use bloodraven_types::{Group, GroupKey};
 use futures::stream::{Stream, StreamExt};
 use tokio::sync::watch;
 
-/// What a watch tells of a group.
+/// A watch event about a group.
 #[derive(Clone, Debug)]
 pub enum GroupNews {
-    /// It is there, or has changed.
+    /// The group was created or changed.
     Applied(Arc<Group>),
-    /// It is gone, or not to be looked after any more.
+    /// The group was deleted, or is no longer managed.
     Gone(GroupKey),
-    /// It is there, and this version of the program cannot read it.
+    /// The group exists, but this version of the controller cannot parse it.
     Unreadable {
         /// The group.
         key: GroupKey,
-        /// What is wrong with it.
+        /// The parse error.
         problem: String,
     },
 }
 
-/// The groups that are looked after.
+/// The managed groups.
 #[derive(Default)]
 struct WatchedGroups(BTreeMap<GroupKey, GroupFeed>);
 
-/// Gives the latest version of one group to its tasks. Dropping it ends them at their next look.
+/// Delivers the latest version of one group to its tasks. Dropping it makes them exit at their next check.
 pub struct GroupFeed {
     latest: Arc<Group>,
     senders: Vec<watch::Sender<Arc<Group>>>,
 }
 
-/// Gives the groups to the tasks that look after them until `news` ends, and then ends these. `begin` makes the tasks of a group: when it
-/// comes, and anew for a version of which `goes_on` does not say that the tasks of the former one can go on with it.
+/// Delivers groups to their tasks until `events` ends, then stops the tasks. `start_tasks` is called for each new
+/// group, and again when `can_keep_tasks` rejects a new version.
 ///
-/// A group that cannot be read keeps its tasks, with the last version that could be: what they keep in order there is still needed.
-pub async fn look_after(
-    news: impl Stream<Item = GroupNews>,
-    goes_on: impl Fn(&Group, &Group) -> bool,
-    mut begin: impl FnMut(&mut GroupFeed),
+/// An unreadable group keeps its tasks, with the last readable version, because their work is still needed.
+pub async fn supervise_groups(
+    events: impl Stream<Item = GroupNews>,
+    can_keep_tasks: impl Fn(&Group, &Group) -> bool,
+    mut start_tasks: impl FnMut(&mut GroupFeed),
 ) {
     let mut groups = WatchedGroups::default();
-    let mut news = std::pin::pin!(news);
-    while let Some(news) = news.next().await {
-        match news {
-            GroupNews::Applied(group) => groups.applied(group, &goes_on).into_iter().for_each(&mut begin),
+    let mut events = std::pin::pin!(events);
+    while let Some(event) = events.next().await {
+        match event {
+            GroupNews::Applied(group) => groups
+                .applied(group, &can_keep_tasks)
+                .into_iter()
+                .for_each(&mut start_tasks),
             GroupNews::Gone(key) => groups.gone(&key),
             GroupNews::Unreadable { key, problem } => {
-                tracing::warn!(group = %key, problem, "a group cannot be read; what is known of it stays");
+                tracing::warn!(group = %key, problem, "cannot parse the group; keeping its last readable version");
             }
         }
     }
 }
 
 impl WatchedGroups {
-    /// The group is there or has changed. Its tasks are given it when `goes_on` says so of the former version and this one. Otherwise, and
-    /// for a group that has none, returns what its tasks are to be begun with; former ones end.
-    fn applied(&mut self, group: Arc<Group>, goes_on: impl FnOnce(&Group, &Group) -> bool) -> Option<&mut GroupFeed> {
+    /// Delivers a version to the group's tasks if `can_keep_tasks` accepts the old and new versions. Otherwise, or for
+    /// a new group, stops any old tasks and returns the feed to start new ones with.
+    fn applied(
+        &mut self,
+        group: Arc<Group>,
+        can_keep_tasks: impl FnOnce(&Group, &Group) -> bool,
+    ) -> Option<&mut GroupFeed> {
         if let Some(feed) = self.0.get_mut(&group.key)
-            && goes_on(&feed.latest, &group)
+            && can_keep_tasks(&feed.latest, &group)
         {
             for sender in &feed.senders {
                 sender.send_replace(Arc::clone(&group));
@@ -75,20 +82,20 @@ impl WatchedGroups {
         Some(self.0.entry(group.key.clone()).insert_entry(feed).into_mut())
     }
 
-    /// The group is gone: its tasks end.
+    /// Stops the tasks of a deleted group.
     fn gone(&mut self, key: &GroupKey) {
         self.0.remove(key);
     }
 }
 
 impl GroupFeed {
-    /// The group as it is.
+    /// The latest version of the group.
     pub const fn latest(&self) -> &Arc<Group> {
         &self.latest
     }
 
-    /// What one task hears the group by. Each task has a channel of its own: tokio wakes the receivers of one channel in random order, and a
-    /// simulated story must be the same each time.
+    /// A receiver for one task. Each task has its own channel, because tokio wakes the receivers of one channel in
+    /// random order and a simulation run must be reproducible.
     pub fn subscribe(&mut self) -> watch::Receiver<Arc<Group>> {
         let (sender, receiver) = watch::channel(Arc::clone(&self.latest));
         self.senders.push(sender);
@@ -106,7 +113,8 @@ mod tests {
 
     use super::*;
 
-    /// The tasks of a group that cannot be read stay, and go on with its next version that can be; those of one that is gone end.
+    /// The tasks of an unreadable group keep running and continue with its next readable version. The tasks of a
+    /// deleted group exit.
     #[test]
     fn an_unreadable_group_keeps_its_tasks() {
         let group = Arc::new(Setting::new(1).build().group());
@@ -116,15 +124,15 @@ mod tests {
         };
         let applied = GroupNews::Applied(Arc::clone(&group));
         let gone = GroupNews::Gone(group.key.clone());
-        let news = [applied.clone(), unreadable.clone(), applied, gone, unreadable];
+        let events = [applied.clone(), unreadable.clone(), applied, gone, unreadable];
         let tasks = RefCell::new(Vec::<watch::Receiver<_>>::new());
         let mut alive = Vec::new();
-        let news = stream::iter(news).inspect(|_| {
+        let events = stream::iter(events).inspect(|_| {
             let tasks = tasks.borrow();
             alive.push(tasks.iter().filter(|task| task.has_changed().is_ok()).count());
         });
-        let looked_after = look_after(news, |_, _| true, |feed| tasks.borrow_mut().push(feed.subscribe()));
-        assert_eq!(looked_after.now_or_never(), Some(()));
+        let supervised = supervise_groups(events, |_, _| true, |feed| tasks.borrow_mut().push(feed.subscribe()));
+        assert_eq!(supervised.now_or_never(), Some(()));
         assert_eq!(alive, [0, 1, 1, 1, 0]);
     }
 }

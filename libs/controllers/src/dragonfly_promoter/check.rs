@@ -1,25 +1,27 @@
-//! Checks and repairs the cache before MySQL is fenced, so that a sick cache does not prolong the write outage (X-CCH-02).
+//! Checks and repairs the cache before MySQL is fenced, so that an unhealthy cache does not prolong the write outage
+//! (X-CCH-02).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_failover::cache_topology::{Pairing, pairing};
-use bloodraven_failover::claim::{self, Claim};
+use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, Database, GroupStore};
 use bloodraven_types::Group;
 use bloodraven_types::cache::CacheObstacleKind::{Lasting, Temporary};
 use bloodraven_types::cache::{CacheInquiry, CacheObstacle};
 
-use super::looks::{add_pod, look_at};
+use super::looks::{add_pod, probe_caches};
 use super::topology::attach;
 use super::{CacheContext, cut_stalled_clients};
 use crate::common::time::timeout;
 
-/// How long the target is watched. It is longer than the second in which a Valkey replica acknowledges.
+/// How long the target is polled. This exceeds the one-second acknowledgement interval of a Valkey replica.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(1500);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What keeps the target's cache from taking over; nothing if it can, or if the group cannot be read. `read_password` is awaited first.
+/// Returns why the target's cache cannot take over, or `None` if it can or the group cannot be read. `read_password` is
+/// awaited first.
 pub async fn check_cache<
     K: Cache,
     L: CachePublication,
@@ -34,7 +36,7 @@ pub async fn check_cache<
 ) -> Option<CacheObstacle> {
     let key = inquiry.key();
     let Some(passed) = timeout(&ctx.ctx.clock, CHECK_TIMEOUT, ctx.gate.pass(&key)).await else {
-        return Some(CacheObstacle::new(Temporary, "the role of a cache is being changed"));
+        return Some(CacheObstacle::new(Temporary, "a cache role change is in progress"));
     };
     let group = Arc::new(ctx.ctx.store.get(&key).await.ok()?);
     read_password(Arc::clone(&group)).await;
@@ -44,7 +46,7 @@ pub async fn check_cache<
         inquiry,
         may_repair: inquiry.repair && claim::holder(&group) == Claim::Free,
     };
-    // A check that only reads must not delay the takeover of a run.
+    // A read-only check releases the gate, so that it does not delay a run's takeover.
     let _passed = check.may_repair.then_some(passed);
     match check.watch().await {
         Ok(obstacle) => obstacle,
@@ -60,7 +62,7 @@ struct Check<'a, K: Cache, L: CachePublication, D: Database, S: GroupStore, C: C
 }
 
 impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Check<'_, K, L, D, S, C> {
-    /// Waits until the target has what the source had at the first look. Fails when a command does.
+    /// Waits until the target reaches the offset that the source had at the first poll. Fails if a command fails.
     async fn watch(&self) -> Result<Option<CacheObstacle>, CacheError> {
         let (ctx, group) = (self.ctx, self.group);
         let sites = (&self.inquiry.source, &self.inquiry.target);
@@ -73,20 +75,20 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Check<
         let mut deadline = None;
         let (mut first, mut pods, mut was_attached) = (None, None, false);
         loop {
-            let mut looks = look_at(ctx, &addresses).await;
-            add_pod(ctx, group, &mut looks, &mut pods).await;
+            let mut probes = probe_caches(ctx, &addresses).await;
+            add_pod(ctx, group, &mut probes, &mut pods).await;
             // The time counts from the end of the first poll. With a slow API server that poll would otherwise be the only one, and one
             // poll cannot show progress.
             let now = ctx.ctx.clock.monotonic();
             let is_last = now >= *deadline.get_or_insert(now + CHECK_TIMEOUT);
-            match (pairing(group, sites, &looks, ctx.ctx.clock.now()), repairable) {
+            match (pairing(group, sites, &probes, ctx.ctx.clock.now()), repairable) {
                 (Pairing::Obstructed(obstacle), _) => return Ok(Some(obstacle)),
                 (Pairing::Attachable, Some((source, target))) if !was_attached => {
                     was_attached = true;
                     attach(ctx, group, target, source).await?;
                 }
                 (Pairing::Attachable, Some(_)) if !is_last => {}
-                (Pairing::Attachable, _) => return Ok(self.temporary("is not attached to the master yet")),
+                (Pairing::Attachable, _) => return Ok(self.temporary("is not yet replicating from the master")),
                 (
                     Pairing::Linked {
                         source_offset,
@@ -109,7 +111,8 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Check<
                         return Ok(self.temporary("is catching up"));
                     }
                     if is_last {
-                        // After a partition, TCP can leave a connection silent for half a minute. A new one works at once.
+                        // After a partition, a TCP connection can stall for half a minute. A new connection works
+                        // immediately.
                         if let Some((source, target)) = repairable {
                             ctx.cache.reconnect(target, source).await?;
                         }
@@ -122,7 +125,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Check<
     }
 
     fn temporary(&self, problem: &str) -> Option<CacheObstacle> {
-        let detail = format!("the cache of \"{}\" {problem}", self.inquiry.target);
+        let detail = format!("the cache at \"{}\" {problem}", self.inquiry.target);
         Some(CacheObstacle::new(Temporary, detail))
     }
 }

@@ -11,11 +11,11 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use super::CacheContext;
 use crate::common::time::timeout;
 
-/// How long the caches may take to show that the sessions still exist. MySQL is fenced meanwhile.
+/// The timeout for checking whether the sessions still exist. MySQL is fenced during the check.
 const SESSION_CHECK_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// The failure of the cache's part of a run. Sessions count as lost only if both caches are found not to have them: a cache that is
-/// busy or unreachable may still do, and the reconciler reports a loss that turns out later.
+/// Describes the failure of a run's cache phase. Sessions count as lost only if both caches are known not to have them.
+/// A busy or unreachable cache may still have them, and the reconciler reports any loss that it finds later.
 pub(super) async fn cache_failure<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     group: &Group,

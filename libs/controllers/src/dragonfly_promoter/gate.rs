@@ -1,4 +1,4 @@
-//! One role change on a group's caches at a time, and one takeover command a run.
+//! Serialises role changes on a group's caches, and limits each run to one takeover command.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,43 +9,44 @@ use bloodraven_types::fact::Fact;
 use bloodraven_types::{Group, GroupKey, RunId, SiteName};
 use futures::lock::{Mutex as AsyncMutex, OwnedMutexGuard};
 
-/// How many runs are remembered; a process sees far fewer between two restarts, and the record remembers the rest.
-const RUNS: usize = 1024;
-/// Less than the bus needs to give a replica's commands to another one and back.
-const CHANGES_HANDS: Duration = Duration::from_secs(3);
+/// How many runs are kept in memory. A process handles far fewer between restarts, and the run record covers the rest.
+const MAX_RUNS: usize = 1024;
+/// Shorter than the time that the bus needs to move commands to another controller pod and back.
+const MIN_REASSIGNMENT_DELAY: Duration = Duration::from_secs(3);
 
-/// The gate before the caches of each group: the runs' takeovers and the topology's own work pass it one at a time.
+/// A lock for each group's caches, which serialises the runs' takeovers and the reconciler's changes.
 #[derive(Clone, Debug, Default)]
 pub struct CacheGate(Arc<Mutex<HashMap<GroupKey, Arc<AsyncMutex<()>>>>>);
 
-/// The takeovers that this process has asked for. A takeover is never sent twice for one run, and a success that was heard stays heard when
-/// the command for it comes again (PF-DFY-04, report B64).
+/// The takeovers that this process has requested. A takeover is never sent twice for one run, and a redelivered command
+/// gets the original result (PF-DFY-04, report B64).
 #[derive(Clone, Debug, Default)]
-pub struct TakeoverMemory(Arc<Mutex<BTreeMap<RunId, Remembered>>>);
+pub struct TakeoverMemory(Arc<Mutex<BTreeMap<RunId, RunState>>>);
 
-/// What is known of one run's cache.
+/// The cache state of one run.
 #[derive(Clone, Debug, Default)]
-struct Remembered {
-    /// The history whose offset was captured: a master with another one is another server (report B66).
+struct RunState {
+    /// The replication ID of the captured offset. A master with a different ID is a different server (report B66).
     history: Option<String>,
-    /// When this process last found the caches synchronised for it, monotonic.
+    /// When this process last found the caches synchronised, on the monotonic clock.
     synced_at: Option<Duration>,
-    /// Whether its takeover was asked for, and what came of it.
+    /// `Some(None)` once the takeover was requested, and `Some(Some(_))` once its result is known.
     takeover: Option<Option<Fact>>,
-    /// What a takeover has left to be done.
+    /// A takeover whose labels and clients have not been updated yet.
     moved: Option<Moved>,
 }
 
-/// A cache that has just been taken over.
+/// A takeover that has just succeeded.
 #[derive(Clone, Debug)]
 pub(super) struct Moved {
-    /// The group as it was under the claim.
+    /// The group as read under the claim.
     pub(super) group: Group,
     /// The demoted cache.
     pub(super) source: CacheAddress,
-    /// The site whose cache leads now.
+    /// The site of the new master.
     pub(super) target: SiteName,
-    /// When that was asked for, monotonic. The takeover itself may have taken much longer than a claim holds.
+    /// When the group was read, on the monotonic clock. The takeover may have taken much longer than that read stays
+    /// valid.
     pub(super) at: Duration,
 }
 
@@ -61,63 +62,64 @@ impl CacheGate {
 }
 
 impl TakeoverMemory {
-    /// Whether a takeover was asked for, and what is known to have come of it.
-    pub(super) fn of(&self, run: RunId) -> Option<Option<Fact>> {
+    /// `None` if no takeover was requested, otherwise its result, if known.
+    pub(super) fn takeover_result(&self, run: RunId) -> Option<Option<Fact>> {
         self.lock().get(&run)?.takeover.clone()
     }
 
-    /// The source's offset was captured in that history.
-    pub(super) fn captured(&self, run: RunId, history: Option<String>) {
+    /// Records the replication ID under which the source's offset was captured.
+    pub(super) fn record_capture(&self, run: RunId, history: Option<String>) {
         self.remember(run, |known| known.history = history);
     }
 
-    /// The history that the offset was captured in, when this process did that.
+    /// The replication ID of the captured offset, if this process captured it.
     pub(super) fn history(&self, run: RunId) -> Option<String> {
         self.lock().get(&run)?.history.clone()
     }
 
-    /// This process found the caches synchronised: the record will ask for the takeover now, and has not before.
-    pub(super) fn synced(&self, run: RunId, now: Duration) {
+    /// Records that this process found the caches synchronised. The run requests the takeover only after this point.
+    pub(super) fn record_synced(&self, run: RunId, now: Duration) {
         self.remember(run, |known| known.synced_at = Some(now));
     }
 
-    /// Whether the takeover can have been asked of no other process, whichever copy of the command this one has: it was not on the record
-    /// yet when this process was at work on the run, and commands do not go to another replica and come back so soon.
-    pub(super) fn is_ours_alone(&self, run: RunId, now: Duration) -> bool {
+    /// Whether no other process can have received the takeover command, whichever copy of it this process has. The
+    /// takeover was not yet recorded when this process last worked on the run, and commands cannot move to another
+    /// controller pod and back so quickly.
+    pub(super) fn is_sole_requester(&self, run: RunId, now: Duration) -> bool {
         let synced_at = self.lock().get(&run).and_then(|known| known.synced_at);
-        synced_at.is_some_and(|at| now.saturating_sub(at) < CHANGES_HANDS)
+        synced_at.is_some_and(|at| now.saturating_sub(at) < MIN_REASSIGNMENT_DELAY)
     }
 
-    /// From now on no takeover is asked for by this run.
+    /// Marks the takeover as requested, so that it is never sent again for this run.
     pub(super) fn announce(&self, run: RunId) {
         self.remember(run, |known| known.takeover = Some(None));
     }
 
-    /// What came of it.
+    /// Records the takeover's result.
     pub(super) fn conclude(&self, run: RunId, fact: &Fact) {
         self.remember(run, |known| known.takeover = Some(Some(fact.clone())));
     }
 
-    /// Labels and clients are to follow.
-    pub(super) fn leave(&self, run: RunId, moved: Moved) {
+    /// Stores a takeover whose labels and clients still need updating.
+    pub(super) fn set_moved(&self, run: RunId, moved: Moved) {
         self.remember(run, |known| known.moved = Some(moved));
     }
 
-    /// What is to follow, once.
-    pub(super) fn moved(&self, run: RunId) -> Option<Moved> {
+    /// Removes and returns the takeover stored by `set_moved`.
+    pub(super) fn take_moved(&self, run: RunId) -> Option<Moved> {
         self.lock().get_mut(&run)?.moved.take()
     }
 
-    fn remember(&self, run: RunId, change: impl FnOnce(&mut Remembered)) {
+    fn remember(&self, run: RunId, change: impl FnOnce(&mut RunState)) {
         let mut runs = self.lock();
-        while runs.len() >= RUNS && !runs.contains_key(&run) {
-            // Run ids begin with their time, so the first is the oldest.
+        while runs.len() >= MAX_RUNS && !runs.contains_key(&run) {
+            // Run IDs begin with a timestamp, so the first is the oldest.
             runs.pop_first();
         }
         change(runs.entry(run).or_default());
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<RunId, Remembered>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<RunId, RunState>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,8 +1,8 @@
-//! Reading the caches of a group, and the pod of its master.
+//! Probes a group's caches and reads the master's pod.
 
 use std::time::Duration;
 
-use bloodraven_failover::cache_topology::{self, CacheLook, CacheLooks};
+use bloodraven_failover::cache_topology::{self, CacheProbe, CacheProbes};
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePod, CachePublication, Clock, Database, GroupStore};
 use bloodraven_types::{Group, SiteName, Timestamp};
 
@@ -17,31 +17,31 @@ pub(super) struct MasterPods {
     /// The master and its replication ID at that time.
     master: (SiteName, Option<String>),
     pods: Vec<CachePod>,
-    /// When, monotonic.
+    /// When the pods were read, on the monotonic clock.
     at: Duration,
 }
 
-/// Reads these caches, all at once.
-pub(super) async fn look_at<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+/// Probes these caches concurrently.
+pub(super) async fn probe_caches<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     addresses: &[CacheAddress],
-) -> CacheLooks {
-    let looks = addresses.iter().map(|address| async {
-        let look = match ctx.cache.observe(address).await {
+) -> CacheProbes {
+    let probes = addresses.iter().map(|address| async {
+        let probe = match ctx.cache.observe(address).await {
             Ok(mut seen) => {
                 seen.start_time = seen.uptime.map(|uptime| before(ctx.ctx.clock.now(), uptime));
-                CacheLook::Seen(Box::new(seen))
+                CacheProbe::Seen(Box::new(seen))
             }
-            Err(CacheError::Gone { .. }) => CacheLook::Gone,
-            Err(CacheError::Loading { .. }) => CacheLook::Loading,
-            Err(error @ CacheError::Silent { .. }) => CacheLook::Silent(error.to_string()),
+            Err(CacheError::Gone { .. }) => CacheProbe::Gone,
+            Err(CacheError::Loading { .. }) => CacheProbe::Loading,
+            Err(error @ CacheError::Silent { .. }) => CacheProbe::Silent(error.to_string()),
             Err(error @ (CacheError::Refused { .. } | CacheError::Malformed { .. })) => {
-                CacheLook::Refused(error.to_string())
+                CacheProbe::Refused(error.to_string())
             }
         };
-        (address.site.clone(), look)
+        (address.site.clone(), probe)
     });
-    futures::future::join_all(looks).await.into_iter().collect()
+    futures::future::join_all(probes).await.into_iter().collect()
 }
 
 fn before(now: Timestamp, span: Duration) -> Timestamp {
@@ -52,39 +52,40 @@ fn before(now: Timestamp, span: Duration) -> Timestamp {
 pub(super) async fn compare_restarted<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     group: &Group,
-    looks: &mut CacheLooks,
+    probes: &mut CacheProbes,
 ) -> Result<(), CacheError> {
-    let sites = cache_topology::to_compare(group, looks, ctx.ctx.clock.now());
+    let sites = cache_topology::sites_to_compare(group, probes, ctx.ctx.clock.now());
     let addresses =
         sites.and_then(|(master, replica)| CacheAddress::of(group, &master).zip(CacheAddress::of(group, &replica)));
     if let Some((master, replica)) = addresses
-        && let Some(CacheLook::Seen(seen)) = looks.get_mut(&master.site)
+        && let Some(CacheProbe::Seen(seen)) = probes.get_mut(&master.site)
     {
         seen.has_replica_keys = Some(ctx.cache.has_keys_of(&master, &replica).await?);
     }
     Ok(())
 }
 
-/// Adds what the API server knows about the master: which pod it is, who else manages it, and whether that pod was deleted.
+/// Adds information from the API server to the master's probe: its pod UID, any other manager, and whether the pod was
+/// deleted.
 pub(super) async fn add_pod<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     group: &Group,
-    looks: &mut CacheLooks,
+    probes: &mut CacheProbes,
     known: &mut Option<MasterPods>,
 ) {
     let Some(status) = group.status.dragonfly.as_deref() else {
         return;
     };
-    let Some((site, look)) = status
+    let Some((site, probe)) = status
         .active_site
         .as_ref()
-        .and_then(|site| Some((site, looks.get_mut(site)?)))
+        .and_then(|site| Some((site, probes.get_mut(site)?)))
     else {
         return;
     };
     let now = ctx.ctx.clock.monotonic();
-    match look {
-        CacheLook::Seen(seen) => {
+    match probe {
+        CacheProbe::Seen(seen) => {
             let master = (site.clone(), seen.replication_id.clone());
             known.take_if(|known| known.master != master);
             if known.as_ref().is_none_or(|known| now >= known.at + POD_POLL_INTERVAL)
@@ -97,21 +98,21 @@ pub(super) async fn add_pod<K: Cache, L: CachePublication, D: Database, S: Group
                 .manager
                 .take()
                 .or_else(|| pods.iter().find_map(|pod| pod.manager.clone()));
-            // Of several pods it is not known which one has answered.
+            // With several pods, the one that responded is unknown.
             if let [pod] = pods {
                 seen.pod_uid = Some(pod.uid.clone());
             }
         }
-        // The address of a deleted pod may stay silent for ever, where that of an ended process refuses connections.
-        CacheLook::Silent(_) => {
+        // Connections to a deleted pod may time out indefinitely, whereas an exited process refuses them.
+        CacheProbe::Silent(_) => {
             let recorded = status.sites.iter().find(|one| one.name == site.as_str());
             if let Some(uid) = recorded.and_then(|one| one.pod_uid.as_ref())
                 && let Ok(pods) = ctx.labels.cache_pods(group, site).await
                 && pods.iter().all(|pod| pod.uid != *uid)
             {
-                *look = CacheLook::Gone;
+                *probe = CacheProbe::Gone;
             }
         }
-        CacheLook::Gone | CacheLook::Loading | CacheLook::Refused(_) => {}
+        CacheProbe::Gone | CacheProbe::Loading | CacheProbe::Refused(_) => {}
     }
 }

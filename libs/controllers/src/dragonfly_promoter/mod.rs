@@ -1,4 +1,5 @@
-//! Moving the cache with the database: the offset captured and waited for, then one takeover.
+//! Moves the cache master with the MySQL primary: captures the source's offset, waits for the target, and sends one
+//! takeover.
 //!
 //! ```text
 //! sync-cache ─► source's offset ─► target has it ─► synced        take-over-cache ─► gate ─► claim, MySQL ─► traffic off ─►
@@ -15,7 +16,8 @@ mod takeover;
 mod topology;
 mod work;
 
-use bloodraven_failover::{deadlines, judge};
+use bloodraven_failover::checks::judge;
+use bloodraven_failover::deadlines;
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, Database, GroupStore};
 use bloodraven_types::cache::CacheReport;
 use bloodraven_types::fact::{CacheFailed, Fact};
@@ -24,30 +26,30 @@ use bloodraven_types::{Group, Reason, SiteName};
 pub use check::check_cache;
 pub use gate::{CacheGate, TakeoverMemory};
 pub use sync::sync_cache;
-pub use takeover::{follow_takeover, take_over_cache};
-pub use topology::{CacheReconciler, PassReport, look_after, without_cache_is_gone};
+pub use takeover::{finish_takeover, take_over_cache};
+pub use topology::{CacheReconciler, PassReport, ignore_cacheless_group, run_cache_reconciler};
 pub use work::DragonflyPromoter;
 
 use crate::common::probe;
 use crate::common::step_context::{LossWindow, StepContext};
 use crate::common::time::timeout;
 
-/// What the procedures on caches work with. Clones share the gate and the memory.
+/// The dependencies of the cache operations. Clones share the gate and the memory.
 #[derive(Clone)]
 pub struct CacheContext<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> {
     /// The caches.
     pub cache: K,
-    /// Their pods' labels.
+    /// The cache pods' labels.
     pub labels: L,
-    /// MySQL, whose authority is proven anew before a cache changes its role (PF-DFY-06).
+    /// Access to MySQL, whose roles are verified again before a cache changes its role (PF-DFY-06).
     pub ctx: StepContext<D, S, C>,
-    /// One role change on the caches of a group at a time.
+    /// Serialises role changes on each group's caches.
     pub gate: CacheGate,
-    /// Which runs' takeovers this process has asked for.
+    /// The takeovers that this process has requested.
     pub memory: TakeoverMemory,
 }
 
-/// Counts the silence of both MySQL servers while the cache is moved.
+/// Tracks how long the source and target MySQL servers have been unresponsive while the cache moves.
 #[derive(Default)]
 struct MysqlWatch {
     source: LossWindow,
@@ -74,7 +76,7 @@ async fn cut_stalled_clients<K: Cache>(cache: &K, master: &CacheAddress) {
     }
 }
 
-/// Reads a cache while MySQL is fenced, when one that does not answer must not be waited for (PF-DFY-01).
+/// Reads a cache with a short timeout, because MySQL is fenced and must not wait for an unresponsive cache (PF-DFY-01).
 async fn observe_promptly<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     at: &CacheAddress,
@@ -83,15 +85,15 @@ async fn observe_promptly<K: Cache, L: CachePublication, D: Database, S: GroupSt
     seen.unwrap_or_else(|| {
         Err(CacheError::Silent {
             site: at.site.clone(),
-            detail: format!("no answer within {:?}", deadlines::CACHE_STALL),
+            detail: format!("no response within {:?}", deadlines::CACHE_STALL),
         })
     })
 }
 
 impl MysqlWatch {
-    /// Looks at both servers: the source must still carry the run's fence and the target must not take writes. What ends the
-    /// run is told; a silence that has not lasted long enough is not (PF-LOS-01, PF-LOS-02).
-    async fn look<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+    /// Checks that the source is still fenced and the target is still read-only. Returns a failure that must end the
+    /// run. An unresponsive server counts only once its loss window has elapsed (PF-LOS-01, PF-LOS-02).
+    async fn check<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
         &mut self,
         ctx: &CacheContext<K, L, D, S, C>,
         group: &Group,
@@ -132,12 +134,15 @@ impl MysqlWatch {
                         } else {
                             unfenced
                         };
-                        return Some(failed(reason, format!("\"{site}\" is server {} now", seen.server_uuid)));
+                        return Some(failed(
+                            reason,
+                            format!("the server UUID of \"{site}\" changed to {}", seen.server_uuid),
+                        ));
                     }
                     if !seen.is_fenced() {
                         return Some(failed(
                             unfenced,
-                            format!("\"{site}\" is not read-only while the cache is moved"),
+                            format!("\"{site}\" is not read-only during the cache takeover"),
                         ));
                     }
                 }
@@ -151,8 +156,8 @@ impl MysqlWatch {
         None
     }
 
-    /// Whether both servers answered at the last look.
-    const fn both_answered(&self) -> bool {
+    /// Whether both servers responded to the last check.
+    const fn have_both_responded(&self) -> bool {
         self.source.is_answering() && self.target.is_answering()
     }
 }
@@ -168,7 +173,7 @@ async fn observe<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: C
     }
 }
 
-/// Whether another site takes writes, so that authority is not the run's alone. A silent one is judged by the pre-write gate.
+/// Finds a writable site other than the run's source and target. Unresponsive sites are left to the pre-write gate.
 async fn another_writer<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     group: &Group,

@@ -1,8 +1,9 @@
-//! Promoting a cache beside the runs: announced by a conditioned write, then done, then concluded.
+//! Promotes a cache outside a planned failover: records the intent with a conditional write, promotes, and records the
+//! result.
 
 use std::time::Duration;
 
-use bloodraven_failover::cache_topology::{CacheAction, LeadCause, record_candidate, record_master};
+use bloodraven_failover::cache_topology::{CacheAction, CachePromotionCause, record_candidate, record_master};
 use bloodraven_failover::deadlines;
 use bloodraven_ports::{Cache, CacheAddress, CachePublication, CacheTakeover, Clock, Database, GroupStore, StoreError};
 use bloodraven_types::cache::{CachePhase, CachePromotion, CachePromotionResult, DragonflyStatus};
@@ -11,9 +12,9 @@ use bloodraven_types::{EventReason, Group, SiteName, StepState};
 use super::topology::PassReport;
 use super::{CacheContext, cut_stalled_clients};
 
-/// How long a server that was told to lead may take until it says so.
-const SETTLES: Duration = Duration::from_secs(15);
-const INTERVAL: Duration = Duration::from_millis(100);
+/// How long a server may take to report the master role after `REPLICAOF NO ONE`.
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A promotion that has succeeded.
 struct Promoted {
@@ -23,13 +24,14 @@ struct Promoted {
     replication_id: Option<String>,
 }
 
-/// Announces, then does, then says what came of it. The status as it was last written; none when it was not announced.
+/// Records the intent, promotes the cache and records the result. Returns the final status, or `None` if it was not
+/// written.
 pub(super) async fn promote<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     group: &Group,
     mut status: DragonflyStatus,
     action: CacheAction,
-    tended: &mut PassReport,
+    outcome: &mut PassReport,
 ) -> Option<DragonflyStatus> {
     let (source, target, method) = match &action {
         CacheAction::TakeOver {
@@ -38,7 +40,8 @@ pub(super) async fn promote<K: Cache, L: CachePublication, D: Database, S: Group
         CacheAction::Lead { source, target, .. } => (source.clone(), target.clone(), None),
         CacheAction::Follow { .. } => return None,
     };
-    // Part of the intent: if this process exits after the command, the next one must not take the new master for a stale one.
+    // Part of the intent: if this process exits after the command, its successor must not mistake the new master for a
+    // stale one.
     record_candidate(&mut status, &target);
     status.promotion = Some(CachePromotion {
         source,
@@ -49,9 +52,9 @@ pub(super) async fn promote<K: Cache, L: CachePublication, D: Database, S: Group
         detail: status.message.clone(),
     });
     let store = &ctx.ctx.store;
-    // Another writer was first, or it is not known: then nothing is sent.
+    // Send no command if another writer won or the result of the write is unknown.
     if let Err(error) = announce(store, group, &status).await {
-        tended.errors.push(error.to_string());
+        outcome.errors.push(error.to_string());
         return None;
     }
     let done = match action {
@@ -81,13 +84,13 @@ pub(super) async fn promote<K: Cache, L: CachePublication, D: Database, S: Group
     store.emit(group, event, &message).await;
     if result == CachePromotionResult::SessionsLost {
         store.emit(group, EventReason::DragonflySessionsLost, &message).await;
-        tended.lost_sessions = true;
+        outcome.lost_sessions = true;
     }
-    tended.promoted = Some((target, result));
+    outcome.promoted = Some((target, result));
     match store.write_dragonfly(&group.key, &group.uid, &status).await {
         Ok(()) => Some(status),
         Err(error) => {
-            tended.errors.push(error.to_string());
+            outcome.errors.push(error.to_string());
             None
         }
     }
@@ -103,7 +106,7 @@ async fn announce<S: GroupStore>(store: &S, group: &Group, status: &DragonflySta
     Ok(())
 }
 
-/// Puts what came of the promotion on the status.
+/// Records the promotion's result in the status.
 fn conclude(status: &mut DragonflyStatus, result: CachePromotionResult, message: &str) {
     status.phase = CachePhase::Reconciling;
     message.clone_into(&mut status.message);
@@ -124,43 +127,43 @@ async fn take_over<K: Cache, L: CachePublication, D: Database, S: GroupStore, C:
     timeout_seconds: u64,
 ) -> Result<Promoted, String> {
     let (Some(from), Some(to)) = (CacheAddress::of(group, source), CacheAddress::of(group, target)) else {
-        return Err("a site has no cache any more".to_owned());
+        return Err("the source or target site no longer has a cache".to_owned());
     };
-    let asked = CacheTakeover {
+    let request = CacheTakeover {
         source: from.clone(),
         target: to,
         timeout_seconds,
         reply_grace: deadlines::CACHE_REPLY,
     };
     cut_stalled_clients(&ctx.cache, &from).await;
-    let taken = ctx.cache.take_over(&asked).await.map_err(|error| error.to_string())?;
+    let taken = ctx.cache.take_over(&request).await.map_err(|error| error.to_string())?;
     Ok(Promoted {
         result: CachePromotionResult::Success,
-        message: format!("the cache of \"{target}\" took over from that of \"{source}\""),
+        message: format!("the cache at \"{target}\" took over from \"{source}\""),
         replication_id: taken.replication_id,
     })
 }
 
-/// Tells the replica to lead. An answer that does not come is no failure: the role tells (report B65).
+/// Promotes the replica. A missing reply is not a failure: the role that the server then reports decides (report B65).
 async fn lead<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     group: &Group,
     target: &SiteName,
-    cause: LeadCause,
+    cause: CachePromotionCause,
 ) -> Result<Promoted, String> {
-    let address = CacheAddress::of(group, target).ok_or_else(|| format!("\"{target}\" has no cache any more"))?;
+    let address = CacheAddress::of(group, target).ok_or_else(|| format!("\"{target}\" no longer has a cache"))?;
     let mut last = match ctx.cache.lead(&address).await {
-        Ok(()) => "no master".to_owned(),
+        Ok(()) => "it is still a replica".to_owned(),
         Err(error) => error.to_string(),
     };
-    let until = ctx.ctx.clock.monotonic() + SETTLES;
+    let until = ctx.ctx.clock.monotonic() + PROMOTION_TIMEOUT;
     while ctx.ctx.clock.monotonic() < until {
         match ctx.cache.observe(&address).await {
             Ok(seen) if seen.is_master() => {
                 return Ok(Promoted {
                     result: CachePromotionResult::SessionsLost,
                     message: format!(
-                        "the cache of \"{target}\" was promoted with the data that it has, since {}",
+                        "the cache at \"{target}\" was promoted with its current data because {}",
                         cause.describe()
                     ),
                     replication_id: seen.observation.replication_id,
@@ -169,9 +172,9 @@ async fn lead<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Cloc
             Ok(_) => {}
             Err(error) => last = error.to_string(),
         }
-        ctx.ctx.clock.sleep(INTERVAL).await;
+        ctx.ctx.clock.sleep(POLL_INTERVAL).await;
     }
     Err(format!(
-        "the cache of \"{target}\" was told to lead and does not: {last}"
+        "the cache at \"{target}\" did not become a master after REPLICAOF NO ONE: {last}"
     ))
 }

@@ -1,4 +1,4 @@
-//! Waiting for the target cache: the source's offset is captured once, then the target is looked at until it has it.
+//! Waits for the target cache: captures the source's offset once, then polls the target until it reaches that offset.
 
 use std::time::Duration;
 
@@ -14,25 +14,25 @@ use super::{CacheContext, MysqlWatch, observe_promptly};
 use crate::common::step_context::{CancelFlag, GivenCommand, Refused};
 use crate::common::time::timeout;
 
-/// Between two looks at the target cache.
-const INTERVAL: Duration = Duration::from_millis(20);
+/// The interval between polls of the target cache.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The shortest timeout of a poll: one round trip between distant sites.
 const MIN_POLL_TIMEOUT: Duration = Duration::from_millis(250);
-/// Between two looks at MySQL meanwhile.
-const MYSQL_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between MySQL checks during the wait.
+const MYSQL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Captures the source cache's offset, or, once that is on the record, waits until the target cache has it, for as long as that makes
-/// progress (PF-DFY-01).
+/// Captures the source cache's offset. If the offset is already recorded, waits for the target cache to reach it, as
+/// long as the target makes progress (PF-DFY-01).
 ///
 /// # Errors
-/// [`Refused`] when the record no longer asks for it.
+/// [`Refused`] if the run no longer needs the command.
 pub async fn sync_cache<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     given: &GivenCommand<SyncCache>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     let command = &given.command;
-    // The offset is captured because the record that was just committed says so; nothing is changed by a look.
+    // The run record that was just committed requests the capture, and reading an offset changes nothing.
     let group = ctx.ctx.claimed(&given.about, command.deadline, cancel).await?;
     let (Some(source), Some(target)) = (
         CacheAddress::of(&group, &command.source),
@@ -49,12 +49,13 @@ pub async fn sync_cache<K: Cache, L: CachePublication, D: Database, S: GroupStor
         Some(offset) => wait(ctx, given, cancel, &group, &target, offset).await?,
     };
     if matches!(fact, Fact::CacheSynced(_)) {
-        ctx.memory.synced(given.about.run_id, ctx.ctx.clock.monotonic());
+        ctx.memory.record_synced(given.about.run_id, ctx.ctx.clock.monotonic());
     }
     Ok(fact)
 }
 
-/// Both caches are looked at at once: a target that has the source's offset by then needs no wait, and no write for one.
+/// Reads the source and then the target. A target that already has the source's offset needs neither a wait nor the
+/// status write for one.
 async fn capture<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     group: &Group,
@@ -65,19 +66,19 @@ async fn capture<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: C
     let captured = match observe_promptly(ctx, source).await {
         Ok(seen) if seen.is_master() => seen,
         Ok(_) => {
-            // The role is elsewhere: nothing is captured of a cache that does not lead (PF-DFY-05).
-            let detail = format!("the cache of \"{}\" is no master", source.site);
+            // Only a master's offset may be captured (PF-DFY-05).
+            let detail = format!("the cache at \"{}\" is not a master", source.site);
             return not_synced(ctx, group, detail).await;
         }
         Err(error) => {
-            tracing::warn!(cache = %source, %error, "the source cache's offset cannot be read");
+            tracing::warn!(cache = %source, %error, "cannot read the source cache's offset");
             return Fact::CacheOffset(CacheOffset { offset: None });
         }
     };
     let Some(offset) = captured.offset else {
         return Fact::CacheOffset(CacheOffset { offset: None });
     };
-    ctx.memory.captured(run, captured.replication_id.clone());
+    ctx.memory.record_capture(run, captured.replication_id.clone());
     match observe_promptly(ctx, target).await {
         Ok(seen) => match reached(&seen, &captured.replication_id, offset) {
             Some(target_offset) => Fact::CacheSynced(CacheSynced {
@@ -101,7 +102,7 @@ async fn wait<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Cloc
 ) -> Result<Fact, Refused> {
     let clock = &ctx.ctx.clock;
     let mut watch = MysqlWatch::default();
-    let mut next_look = clock.monotonic() + MYSQL_INTERVAL;
+    let mut next_check = clock.monotonic() + MYSQL_CHECK_INTERVAL;
     let (mut progress, mut stalls_at) = (None, clock.monotonic() + deadlines::CACHE_STALL);
     loop {
         let left = stalls_at.saturating_sub(clock.monotonic()).max(MIN_POLL_TIMEOUT);
@@ -114,22 +115,22 @@ async fn wait<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Cloc
                         method: Some(seen.engine.takeover_method()),
                     }));
                 }
-                // In a full synchronisation there is no offset yet, and the number of keys grows.
+                // During a full synchronisation there is no offset yet, so the key count measures progress.
                 let position = seen.offset.or(seen.keys);
                 if progress.replace(position).is_some_and(|before| position > before) && !seen.is_master() {
                     stalls_at = clock.monotonic() + deadlines::CACHE_STALL;
                 }
                 match seen.offset {
-                    Some(reached) => format!("it is at {reached} of {offset}"),
-                    None => format!("it reports no offset, and has to reach {offset}"),
+                    Some(reached) => format!("it is at offset {reached} of {offset}"),
+                    None => format!("it reports no offset and must reach {offset}"),
                 }
             }
             Some(Err(error)) => error.to_string(),
-            None => "it does not answer".to_owned(),
+            None => "it is not responding".to_owned(),
         };
         if clock.now() >= given.command.deadline || clock.monotonic() >= stalls_at {
             let detail = format!(
-                "the cache of \"{}\" did not reach the source's offset: {last}",
+                "the cache at \"{}\" did not reach the source's offset: {last}",
                 target.site
             );
             return Ok(not_synced(ctx, group, detail).await);
@@ -137,13 +138,13 @@ async fn wait<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Cloc
         if cancel.is_set() {
             return Err(Refused::Cancelled);
         }
-        if clock.monotonic() >= next_look {
-            if let Some(fact) = watch.look(ctx, group).await {
+        if clock.monotonic() >= next_check {
+            if let Some(fact) = watch.check(ctx, group).await {
                 return Ok(fact);
             }
-            next_look = clock.monotonic() + MYSQL_INTERVAL;
+            next_check = clock.monotonic() + MYSQL_CHECK_INTERVAL;
         }
-        clock.sleep(INTERVAL).await;
+        clock.sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -155,10 +156,10 @@ async fn not_synced<K: Cache, L: CachePublication, D: Database, S: GroupStore, C
     Fact::CacheFailed(cache_failure(ctx, group, Reason::DragonflySyncTimeout, detail).await)
 }
 
-/// The target's offset, when it is a complete replica of that history and has come that far.
+/// The target's offset, if the target is a complete replica with replication ID `history` and has reached `offset`.
 fn reached(seen: &CacheObservation, history: &Option<String>, offset: u64) -> Option<u64> {
-    let link_stands = seen.link().is_some_and(|link| link.up);
+    let is_link_up = seen.link().is_some_and(|link| link.up);
     let same = history.is_none() || seen.replication_id == *history;
     seen.offset
-        .filter(|found| seen.is_complete_replica() && link_stands && same && *found >= offset)
+        .filter(|found| seen.is_complete_replica() && is_link_up && same && *found >= offset)
 }

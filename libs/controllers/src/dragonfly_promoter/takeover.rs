@@ -1,4 +1,5 @@
-//! The takeover: asked for once, by the process that first heard the command, and finished only on a success that it was told.
+//! The cache takeover of a planned failover. It is requested once, by the process that first received the command, and
+//! completes only when that process sees it succeed.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +17,11 @@ use bloodraven_types::{Group, Reason, RunId, SiteName};
 use super::failure::cache_failure;
 use super::gate::Moved;
 use super::{CacheContext, MysqlWatch, another_writer, failed, observe_promptly};
-use crate::common::step_context::{CLAIM_HOLDS_FOR, CancelFlag, GivenCommand, Refused};
+use crate::common::step_context::{CLAIM_READ_MAX_AGE, CancelFlag, GivenCommand, Refused};
 use crate::common::time::timeout;
 
-/// Between two looks at MySQL that does not answer.
-const RETRY: Duration = Duration::from_millis(500);
+/// The interval between probes of an unresponsive MySQL server.
+const MYSQL_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 struct Takeover<'a, K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> {
     ctx: &'a CacheContext<K, L, D, S, C>,
@@ -28,19 +29,19 @@ struct Takeover<'a, K: Cache, L: CachePublication, D: Database, S: GroupStore, C
     cancel: &'a CancelFlag,
 }
 
-/// The group as it was under the run's claim.
+/// The group as read under the run's claim.
 struct Claimed {
     group: Group,
-    /// When it was asked for, monotonic.
+    /// When the read began, on the monotonic clock.
     at: Duration,
 }
 
-/// Moves the cache's role to the target (PF-DFY-03 to PF-DFY-07).
+/// Moves the cache master to the target (PF-DFY-03 to PF-DFY-07).
 ///
-/// Whatever is not a confirmed takeover changes no role here, and puts the source's traffic label back.
+/// Unless the takeover is confirmed, this changes no further roles and restores the source's traffic label.
 ///
 /// # Errors
-/// [`Refused`] when the record no longer asks for it.
+/// [`Refused`] if the run no longer needs the command.
 pub async fn take_over_cache<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     given: &GivenCommand<TakeOverCache>,
@@ -48,15 +49,18 @@ pub async fn take_over_cache<K: Cache, L: CachePublication, D: Database, S: Grou
 ) -> Result<Fact, Refused> {
     let takeover = Takeover { ctx, given, cancel };
     let claimed = takeover.claimed().await?;
-    match ctx.memory.of(given.about.run_id) {
+    match ctx.memory.takeover_result(given.about.run_id) {
         Some(Some(fact)) => return Ok(fact),
         Some(None) => {
             return Ok(takeover
-                .unconfirmed(&claimed.group, "it was asked for and no answer was heard")
+                .unconfirmed(
+                    &claimed.group,
+                    "the takeover was requested, but no response was received",
+                )
                 .await);
         }
-        None if !given.first_hand && !takeover.is_ours_alone() => {
-            let detail = "an earlier process may have asked for it, and its answer was not heard by this one";
+        None if !given.first_hand && !takeover.is_sole_requester() => {
+            let detail = "a previous process may have requested the takeover, and its result is unknown";
             return Ok(takeover.unconfirmed(&claimed.group, detail).await);
         }
         None => {}
@@ -64,15 +68,15 @@ pub async fn take_over_cache<K: Cache, L: CachePublication, D: Database, S: Grou
     let gate = ctx.gate.pass(&given.about.group);
     let Some(_passed) = timeout(&ctx.ctx.clock, takeover.time_to_begin(), gate).await else {
         return Ok(takeover
-            .too_late(&claimed.group, "other work on the caches did not end in time")
+            .too_late(&claimed.group, "timed out waiting for another operation on the caches")
             .await);
     };
-    Box::pin(takeover.behind_the_gate(claimed)).await
+    Box::pin(takeover.run_under_gate(claimed)).await
 }
 
-/// What a takeover that was told of leaves to be done: the Service leads to the new master, and clients that stay on the old one are cut
-/// off. The database's part of the run need not wait for it.
-pub async fn follow_takeover<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+/// Finishes a confirmed takeover: routes the Service to the new master and disconnects the old master's clients. The
+/// MySQL phases of the run do not wait for this.
+pub async fn finish_takeover<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     run: RunId,
 ) {
@@ -81,13 +85,14 @@ pub async fn follow_takeover<K: Cache, L: CachePublication, D: Database, S: Grou
         source,
         target,
         at,
-    }) = ctx.memory.moved(run)
+    }) = ctx.memory.take_moved(run)
     else {
         return;
     };
-    // The run goes on meanwhile. After a pause of this process or a slow takeover there may be a later run, whose labels these are not.
+    // The run continues concurrently. After a process pause or a slow takeover a later run may have started, and these
+    // labels would be wrong for it.
     let _passed = ctx.gate.pass(&group.key).await;
-    if ctx.ctx.clock.monotonic().saturating_sub(at) > CLAIM_HOLDS_FOR
+    if ctx.ctx.clock.monotonic().saturating_sub(at) > CLAIM_READ_MAX_AGE
         && let Ok(now) = ctx.ctx.store.get(&group.key).await
         && now.run().is_none_or(|latest| latest.run_id != run)
     {
@@ -95,37 +100,40 @@ pub async fn follow_takeover<K: Cache, L: CachePublication, D: Database, S: Grou
     }
     let [leads, follows] = [(CacheSiteRole::Master, true), (CacheSiteRole::Replica, false)]
         .map(|(role, traffic)| CacheLabels { role, traffic });
-    // The source's labels are set again, since the first time may have failed.
+    // The source's labels are set again because the first update may have failed.
     let labels = BTreeMap::from([(target, leads), (source.site.clone(), follows)]);
-    // Clients that stay on a demoted cache would be refused for ever (report B67). A gone one has none.
+    // Clients left on a demoted cache would get errors indefinitely (report B67). A cache that has exited has none.
     let (labelled, cut) = futures::join!(
         ctx.labels.set_cache_labels(&group, &labels),
         ctx.cache.cut_clients(&source)
     );
     if let Err(error) = labelled {
-        tracing::warn!(%run, %error, "the cache's labels are not as they should be");
+        tracing::warn!(%run, %error, "cannot update the cache pod labels");
     }
     match cut {
-        Ok(count) => tracing::info!(%run, cache = %source, count, "cut the clients of the demoted cache"),
-        Err(error) => tracing::debug!(%run, cache = %source, %error, "no client of the demoted cache was cut"),
+        Ok(count) => tracing::info!(%run, cache = %source, count, "disconnected the clients of the demoted cache"),
+        Err(error) => {
+            tracing::debug!(%run, cache = %source, %error, "cannot disconnect the clients of the demoted cache")
+        }
     }
 }
 
 impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeover<'_, K, L, D, S, C> {
-    /// How much time is left in which the takeover may be asked for: one that is asked for later could not be over by the
-    /// phase's end, and would move the cache of a run that goes on without it (PF-DFY-07).
+    /// The time left to request the takeover. A later request might not complete before the phase's deadline, and would
+    /// move the cache after the run has continued without it (PF-DFY-07).
     fn time_to_begin(&self) -> Duration {
         let command = &self.given.command;
-        // Dragonfly may go on with it long after this process has stopped waiting.
+        // Dragonfly may continue the takeover long after this process has stopped waiting.
         let lasts = Duration::from_secs(command.timeout_seconds) + deadlines::CACHE_REPLY;
         let left = command.deadline.since(self.ctx.ctx.clock.now());
         left.saturating_sub(lasts)
     }
 
-    /// On a busy machine the stream's copy of a command may be here before the one that was sent directly.
-    fn is_ours_alone(&self) -> bool {
+    /// Whether no other process can have requested the takeover. Under load, the stream's copy of a command may arrive
+    /// before the copy that was sent directly.
+    fn is_sole_requester(&self) -> bool {
         let now = self.ctx.ctx.clock.monotonic();
-        self.ctx.memory.is_ours_alone(self.given.about.run_id, now)
+        self.ctx.memory.is_sole_requester(self.given.about.run_id, now)
     }
 
     async fn claimed(&self) -> Result<Claimed, Refused> {
@@ -137,18 +145,18 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
         Ok(Claimed { group, at })
     }
 
-    /// The claim as it is now: what was read a moment ago, or a new reading when something took its time since.
+    /// Returns `claimed` if it is recent enough, and otherwise reads the claim again.
     async fn still_claimed(&self, claimed: Claimed) -> Result<Claimed, Refused> {
         let age = self.ctx.ctx.clock.monotonic().saturating_sub(claimed.at);
-        if age < CLAIM_HOLDS_FOR {
+        if age < CLAIM_READ_MAX_AGE {
             Ok(claimed)
         } else {
             self.claimed().await
         }
     }
 
-    async fn behind_the_gate(&self, claimed: Claimed) -> Result<Fact, Refused> {
-        // The wait may have been long: what is proven is proven of the group as it is now.
+    async fn run_under_gate(&self, claimed: Claimed) -> Result<Fact, Refused> {
+        // The wait for the gate may have been long, and the checks must use the current group.
         let claimed = self.still_claimed(claimed).await?;
         let group = &claimed.group;
         let command = &self.given.command;
@@ -162,7 +170,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
             );
             return Ok(self.not_moved(group, detail).await);
         };
-        let (mysql, detail) = futures::join!(self.prove_mysql(group), self.not_takeable(&source, &target));
+        let (mysql, detail) = futures::join!(self.verify_mysql(group), self.find_obstacle(&source, &target));
         if let Some(fact) = mysql? {
             return Ok(fact);
         }
@@ -170,12 +178,11 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
             return Ok(self.not_moved(group, detail).await);
         }
         if self.time_to_begin().is_zero() {
-            return Ok(self
-                .too_late(group, "the checks before the takeover took too long")
-                .await);
+            return Ok(self.too_late(group, "the pre-takeover checks took too long").await);
         }
-        // The claim is looked at right before the label goes and right before the one command (PF-DFY-06): the second look is taken
-        // while the label goes, and once more when that took its time.
+        // The claim is checked immediately before the label is removed and again before the takeover command
+        // (PF-DFY-06). The second check runs concurrently with the label update, and is repeated if that update was
+        // slow.
         let group = self.still_claimed(claimed).await?.group;
         let (checked, ()) = futures::join!(
             self.claimed(),
@@ -186,7 +193,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
             refused @ Err(_) => refused,
         };
         match checked {
-            Ok(claimed) => self.ask(claimed, source, target).await,
+            Ok(claimed) => self.send_takeover(claimed, source, target).await,
             Err(refused) => {
                 self.label(&group, &command.source, CacheSiteRole::Master, true).await;
                 Err(refused)
@@ -194,20 +201,25 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
         }
     }
 
-    /// The one command, and what came of it.
-    async fn ask(&self, claimed: Claimed, source: CacheAddress, target: CacheAddress) -> Result<Fact, Refused> {
+    /// Sends the takeover command and records its result.
+    async fn send_takeover(
+        &self,
+        claimed: Claimed,
+        source: CacheAddress,
+        target: CacheAddress,
+    ) -> Result<Fact, Refused> {
         let Claimed { group, at } = claimed;
         let command = &self.given.command;
         let run = self.given.about.run_id;
         self.ctx.memory.announce(run);
-        let asked = CacheTakeover {
+        let request = CacheTakeover {
             source: source.clone(),
             target,
             timeout_seconds: command.timeout_seconds,
             reply_grace: deadlines::CACHE_REPLY_FENCED,
         };
-        tracing::info!(run = %run, cache = %asked.target, seconds = asked.timeout_seconds, "asking for the cache takeover");
-        match self.ctx.cache.take_over(&asked).await {
+        tracing::info!(run = %run, cache = %request.target, seconds = request.timeout_seconds, "requesting the cache takeover");
+        match self.ctx.cache.take_over(&request).await {
             Ok(taken) => {
                 let fact = Fact::CacheTakenOver(CacheTakenOver {
                     target_offset: taken.target_offset,
@@ -215,7 +227,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
                     replication_id: taken.replication_id,
                 });
                 self.ctx.memory.conclude(run, &fact);
-                self.ctx.memory.leave(
+                self.ctx.memory.set_moved(
                     run,
                     Moved {
                         group,
@@ -227,7 +239,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
                 Ok(fact)
             }
             Err(error) => {
-                tracing::warn!(run = %run, %error, "the cache did not take over");
+                tracing::warn!(run = %run, %error, "the cache takeover failed");
                 let fact = self.unconfirmed(&group, &error.to_string()).await;
                 self.ctx.memory.conclude(run, &fact);
                 Ok(fact)
@@ -235,27 +247,29 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
         }
     }
 
-    /// MySQL's authority is proven anew before a cache changes its role: after a restart it may have moved (PF-DFY-06).
-    async fn prove_mysql(&self, group: &Group) -> Result<Option<Fact>, Refused> {
+    /// Verifies MySQL's roles again before a cache changes its role, because they may have changed during a restart
+    /// (PF-DFY-06).
+    async fn verify_mysql(&self, group: &Group) -> Result<Option<Fact>, Refused> {
         let mut watch = MysqlWatch::default();
         loop {
-            let (found, writer) = futures::join!(watch.look(self.ctx, group), another_writer(self.ctx, group));
+            let (found, writer) = futures::join!(watch.check(self.ctx, group), another_writer(self.ctx, group));
             if found.is_some() {
                 return Ok(found);
             }
             if let Some(site) = writer {
-                let detail = format!("site \"{site}\" answers writable while the cache is moved");
+                let detail = format!("site \"{site}\" is writable during the cache takeover");
                 return Ok(Some(failed(Reason::ForeignWritable, detail)));
             }
-            if watch.both_answered() {
+            if watch.have_both_responded() {
                 return Ok(None);
             }
-            self.ctx.ctx.pause(RETRY, self.cancel).await?;
+            self.ctx.ctx.pause(MYSQL_RETRY_INTERVAL, self.cancel).await?;
         }
     }
 
-    /// Why this pair of caches is not to be touched: a role that is elsewhere, or a source that lost its history.
-    async fn not_takeable(&self, source: &CacheAddress, target: &CacheAddress) -> Option<String> {
+    /// Why the takeover must not be attempted: the roles are not as expected, or the source has lost its replication
+    /// history.
+    async fn find_obstacle(&self, source: &CacheAddress, target: &CacheAddress) -> Option<String> {
         let (master, replica) = futures::join!(observe_promptly(self.ctx, source), observe_promptly(self.ctx, target));
         let (master, replica) = match (master, replica) {
             (Ok(master), Ok(replica)) => (master, replica),
@@ -263,18 +277,19 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
         };
         if !replica.is_complete_replica() {
             return Some(match replica.is_master() {
-                // Another program's takeover, or an earlier one whose success was not heard: unconfirmed either way (PF-DFY-04).
-                true => format!("the cache of \"{}\" is a master already", target.site),
-                false => format!("the cache of \"{}\" is not synchronised", target.site),
+                // Either another tool's takeover or an earlier one whose response was lost. Both are unconfirmed
+                // (PF-DFY-04).
+                true => format!("the cache at \"{}\" is already a master", target.site),
+                false => format!("the cache at \"{}\" is not synchronised", target.site),
             });
         }
         if !master.is_master() {
-            return Some(format!("the cache of \"{}\" is no master", source.site));
+            return Some(format!("the cache at \"{}\" is not a master", source.site));
         }
         let known = self.ctx.memory.history(self.given.about.run_id);
-        if lost_its_history(&master, &replica, known.as_ref(), self.given.command.source_offset) {
+        if has_lost_history(&master, &replica, known.as_ref(), self.given.command.source_offset) {
             return Some(format!(
-                "the cache of \"{}\" is not the server whose offset was captured: it is at offset {} of history {}",
+                "the cache at \"{}\" is not the server whose offset was captured: it is at offset {} with replication ID {}",
                 source.site,
                 master
                     .offset
@@ -285,7 +300,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
         None
     }
 
-    /// Nothing was proven: the source's traffic label goes back, and the record says so.
+    /// Restores the source's traffic label and reports the takeover as failed.
     async fn unconfirmed(&self, group: &Group, detail: &str) -> Fact {
         let label = self.label(group, &self.given.command.source, CacheSiteRole::Master, true);
         futures::join!(label, self.not_moved(group, detail.to_owned())).1
@@ -295,7 +310,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
         Fact::CacheFailed(cache_failure(self.ctx, group, Reason::DragonflyPromotionFailed, detail).await)
     }
 
-    /// Deferred: no command was sent to any cache.
+    /// Reports the takeover as deferred: no command was sent to any cache.
     async fn too_late(&self, group: &Group, why: &str) -> Fact {
         let failure = cache_failure(self.ctx, group, Reason::DragonflyPromotionFailed, why.to_owned()).await;
         Fact::CacheFailed(CacheFailed {
@@ -309,16 +324,16 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
             .await;
     }
 
-    /// Best effort: the level-triggered topology repairs what fails here.
+    /// Best effort: the cache reconciler repairs the labels if this fails.
     async fn set_labels(&self, group: &Group, labels: BTreeMap<SiteName, CacheLabels>) {
         if let Err(error) = self.ctx.labels.set_cache_labels(group, &labels).await {
-            tracing::warn!(run = %self.given.about.run_id, %error, "the cache's labels are not as they should be");
+            tracing::warn!(run = %self.given.about.run_id, %error, "cannot update the cache pod labels");
         }
     }
 }
 
-/// A master that came back with another or a shorter history is not the one that was captured (report B66).
-fn lost_its_history(
+/// A master with a different replication ID or a lower offset is not the server whose offset was captured (report B66).
+fn has_lost_history(
     master: &CacheObservation,
     replica: &CacheObservation,
     known: Option<&String>,

@@ -1,35 +1,36 @@
-//! Looking after a group's caches beside its runs: look, write what was seen, label, and do the one thing that is to be done.
+//! Reconciles a group's caches outside planned failovers: polls them, writes the status, sets labels, and takes at most
+//! one action.
 //!
-//! A promotion is announced by a conditioned write of the object before anything is sent, so that of several processes one
-//! sends it, and none sends it twice.
+//! A promotion's intent is recorded with a conditional write before any command is sent, so only one process sends the
+//! command, and only once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_failover::cache_topology::{CacheAction, CachePlan, CacheTopology, has_master, is_attached};
-use bloodraven_failover::claim::{self, Claim};
+use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheLabels, CachePublication, Clock, Database, GroupStore};
 use bloodraven_types::cache::{CachePromotionResult, DragonflyStatus};
 use bloodraven_types::{EventReason, Group, SiteName};
 use tokio::sync::watch;
 
 use super::CacheContext;
-use super::looks::{MasterPods, add_pod, compare_restarted, look_at};
+use super::looks::{MasterPods, add_pod, compare_restarted, probe_caches};
 use super::promotion::promote;
 use crate::common::watched_groups::GroupNews;
 
-/// How often labels are looked at that this process has not changed.
-const RELABEL: Duration = Duration::from_secs(10);
-/// The same after a change: the call that moves a label does not look for pods that have come since the last look.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// How often the password of a group's caches is read anew.
-const PASSWORD_EVERY: Duration = Duration::from_secs(30);
+/// How often unchanged labels are verified.
+const LABEL_RESYNC_INTERVAL: Duration = Duration::from_secs(10);
+/// How soon labels are verified after a change. The call that moves a label misses pods created since the last listing.
+const LABEL_RECHECK_DELAY: Duration = Duration::from_secs(1);
+/// How often a group's cache password is reloaded.
+const PASSWORD_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What one pass has done, for logs and metrics.
+/// The outcome of one reconciliation pass, for logs and metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PassReport {
-    /// A promotion that ended: the site and how.
+    /// The target and result of a completed promotion.
     pub promoted: Option<(SiteName, CachePromotionResult)>,
     /// A cache that was attached.
     pub attached: Option<SiteName>,
@@ -37,25 +38,25 @@ pub struct PassReport {
     pub has_master: bool,
     /// Whether a master has failed in a way that may have lost sessions.
     pub lost_sessions: bool,
-    /// Whether the next pass is due at once, because this one has changed a role or rested on an outdated group.
+    /// Whether the next pass is due immediately, because this one changed a role or used an outdated group.
     pub is_unfinished: bool,
-    /// What did not work; the next pass looks again.
+    /// The errors of this pass. The next pass retries.
     pub errors: Vec<String>,
 }
 
-/// What looks after one group's caches, from pass to pass.
+/// Reconciles one group's caches, and keeps state between passes.
 #[derive(Debug, Default)]
 pub struct CacheReconciler {
     topology: CacheTopology,
     written: Option<DragonflyStatus>,
     pods: Option<MasterPods>,
-    /// The labels as they were set last, and until when they need no look, monotonic.
+    /// The labels last set, and the monotonic time at which to verify them.
     labelled: Option<(BTreeMap<SiteName, CacheLabels>, Duration)>,
 }
 
-/// A group that has no cache, or none any more, is not looked after.
+/// Reports a group whose cache is not enabled as deleted, so that its caches are not reconciled.
 #[must_use]
-pub fn without_cache_is_gone(news: GroupNews) -> GroupNews {
+pub fn ignore_cacheless_group(news: GroupNews) -> GroupNews {
     match news {
         GroupNews::Applied(group) if group.spec.dragonfly.as_ref().is_none_or(|cache| !cache.enabled) => {
             GroupNews::Gone(group.key.clone())
@@ -64,9 +65,16 @@ pub fn without_cache_is_gone(news: GroupNews) -> GroupNews {
     }
 }
 
-/// Looks after the caches of one group at its own pace, until the group is gone. `read_password` is awaited before the first pass and
-/// every so often, and `report` hears what each pass has done.
-pub async fn look_after<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock, F: Future<Output = ()>>(
+/// Reconciles one group's caches at its poll interval until the group is deleted. `read_password` is awaited before the
+/// first pass and periodically afterwards. `report` is called after each pass.
+pub async fn run_cache_reconciler<
+    K: Cache,
+    L: CachePublication,
+    D: Database,
+    S: GroupStore,
+    C: Clock,
+    F: Future<Output = ()>,
+>(
     ctx: CacheContext<K, L, D, S, C>,
     latest: watch::Receiver<Arc<Group>>,
     read_password: impl Fn(Arc<Group>) -> F,
@@ -77,59 +85,60 @@ pub async fn look_after<K: Cache, L: CachePublication, D: Database, S: GroupStor
     while latest.has_changed().is_ok() {
         let (group, now) = (Arc::clone(&latest.borrow()), ctx.ctx.clock.monotonic());
         if now >= password_due {
-            password_due = now + PASSWORD_EVERY;
+            password_due = now + PASSWORD_REFRESH_INTERVAL;
             read_password(Arc::clone(&group)).await;
         }
-        let mut tended = Box::pin(reconciler.tend(&ctx, &group)).await;
-        report(&group, &tended);
+        let mut outcome = Box::pin(reconciler.reconcile(&ctx, &group)).await;
+        report(&group, &outcome);
         // Clients have no cache between a promotion and the pass that labels the new master.
         for _ in 0..=group.spec.sites.len() {
-            if !tended.is_unfinished {
+            if !outcome.is_unfinished {
                 break;
             }
             let Ok(group) = ctx.ctx.store.get(&group.key).await else {
                 break;
             };
-            tended = Box::pin(reconciler.tend(&ctx, &group)).await;
-            report(&group, &tended);
+            outcome = Box::pin(reconciler.reconcile(&ctx, &group)).await;
+            report(&group, &outcome);
         }
         ctx.ctx.clock.sleep(group.spec.poll_interval.get()).await;
     }
 }
 
 impl CacheReconciler {
-    /// One pass over the group as it was last read.
-    pub async fn tend<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+    /// Runs one pass on the group as it was last read.
+    pub async fn reconcile<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
         &mut self,
         ctx: &CacheContext<K, L, D, S, C>,
         group: &Group,
     ) -> PassReport {
-        let mut tended = PassReport::default();
-        let mut looks = look_at(ctx, &CacheAddress::all(group)).await;
-        add_pod(ctx, group, &mut looks, &mut self.pods).await;
-        let compared = compare_restarted(ctx, group, &mut looks).await;
-        tended.errors.extend(compared.err().map(|error| error.to_string()));
+        let mut outcome = PassReport::default();
+        let mut probes = probe_caches(ctx, &CacheAddress::all(group)).await;
+        add_pod(ctx, group, &mut probes, &mut self.pods).await;
+        let compared = compare_restarted(ctx, group, &mut probes).await;
+        outcome.errors.extend(compared.err().map(|error| error.to_string()));
         let mut topology = self.topology.clone();
-        let plan = topology.look(group, &looks, ctx.ctx.clock.now());
-        tended.has_master = has_master(&plan.status);
+        let plan = topology.evaluate(group, &probes, ctx.ctx.clock.now());
+        outcome.has_master = has_master(&plan.status);
         if plan.labels.is_none() {
             self.labelled = None;
         }
         if self.is_idle(group, &plan, ctx.ctx.clock.monotonic()) {
             self.topology = topology;
-            return tended;
+            return outcome;
         }
-        // A whole planned failover may have passed since the group was read. Behind the gate no takeover can follow this read (PF-DFY-06).
+        // An entire planned failover may have run since the group was read. Holding the gate ensures that no takeover
+        // happens after this read (PF-DFY-06).
         let _passed = ctx.gate.pass(&group.key).await;
         match ctx.ctx.store.get(&group.key).await {
-            Ok(current) if is_decided_alike(&current, group) => {
+            Ok(current) if has_same_plan_inputs(&current, group) => {
                 self.topology = topology;
-                self.apply(ctx, &current, plan, &mut tended).await;
+                self.apply(ctx, &current, plan, &mut outcome).await;
             }
-            Ok(_) => tended.is_unfinished = true,
-            Err(error) => tended.errors.push(error.to_string()),
+            Ok(_) => outcome.is_unfinished = true,
+            Err(error) => outcome.errors.push(error.to_string()),
         }
-        tended
+        outcome
     }
 
     /// Whether the plan changes nothing.
@@ -148,7 +157,7 @@ impl CacheReconciler {
             .is_none_or(|(last, until)| last != labels || now >= *until)
     }
 
-    /// Nothing is written beside a run: each write would make the status writer's next one a conflict.
+    /// The status is not written during a run, because each write would make the status writer's next write conflict.
     fn is_write_due(&self, group: &Group, status: &DragonflyStatus) -> bool {
         let known = group.status.dragonfly.as_deref();
         let same = known == Some(status) || (self.written.as_ref() == Some(status) && known.is_some());
@@ -160,17 +169,17 @@ impl CacheReconciler {
         ctx: &CacheContext<K, L, D, S, C>,
         group: &Group,
         plan: CachePlan,
-        tended: &mut PassReport,
+        outcome: &mut PassReport,
     ) {
         let store = &ctx.ctx.store;
         for (reason, message) in &plan.events {
             store.emit(group, *reason, message).await;
         }
-        tended.lost_sessions = plan.lost_sessions;
-        self.label(ctx, group, &plan, tended).await;
+        outcome.lost_sessions = plan.lost_sessions;
+        self.label(ctx, group, &plan, outcome).await;
         for address in plan.cut.iter().filter_map(|site| CacheAddress::of(group, site)) {
             let cut = ctx.cache.cut_clients(&address).await;
-            tended.errors.extend(cut.err().map(|error| error.to_string()));
+            outcome.errors.extend(cut.err().map(|error| error.to_string()));
         }
         let promotes = matches!(
             plan.action,
@@ -179,7 +188,7 @@ impl CacheReconciler {
         if !promotes && self.is_write_due(group, &plan.status) {
             match store.write_dragonfly(&group.key, &group.uid, &plan.status).await {
                 Ok(()) => self.written = Some(plan.status.clone()),
-                Err(error) => return tended.errors.push(error.to_string()),
+                Err(error) => return outcome.errors.push(error.to_string()),
             }
         }
         match plan.action {
@@ -189,26 +198,27 @@ impl CacheReconciler {
                     return;
                 };
                 match attach(ctx, group, &replica, &master).await {
-                    Ok(()) => (tended.attached, tended.is_unfinished) = (Some(site), true),
-                    Err(error) => tended.errors.push(error.to_string()),
+                    Ok(()) => (outcome.attached, outcome.is_unfinished) = (Some(site), true),
+                    Err(error) => outcome.errors.push(error.to_string()),
                 }
             }
-            // A role moves only when the Service no longer leads to the old master: its label is part of its fence.
+            // Promote only after the Service has stopped routing to the old master: removing its label is part of
+            // fencing it.
             Some(action) if self.labelled.is_some() => {
-                self.written = promote(ctx, group, plan.status, action, tended).await;
-                tended.is_unfinished = true;
+                self.written = promote(ctx, group, plan.status, action, outcome).await;
+                outcome.is_unfinished = true;
             }
             Some(_) | None => {}
         }
     }
 
-    /// Labels follow the plan. While a run owns the group they are its own.
+    /// Applies the plan's labels. While a run owns the group, the run sets the labels instead.
     async fn label<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
         &mut self,
         ctx: &CacheContext<K, L, D, S, C>,
         group: &Group,
         plan: &CachePlan,
-        tended: &mut PassReport,
+        outcome: &mut PassReport,
     ) {
         let now = ctx.ctx.clock.monotonic();
         let Some(labels) = labels(plan).filter(|labels| self.are_labels_due(labels, now)) else {
@@ -216,12 +226,16 @@ impl CacheReconciler {
         };
         match ctx.labels.set_cache_labels(group, &labels).await {
             Ok(changed) => {
-                let rest = if changed > 0 { LOOK_AGAIN } else { RELABEL };
+                let rest = if changed > 0 {
+                    LABEL_RECHECK_DELAY
+                } else {
+                    LABEL_RESYNC_INTERVAL
+                };
                 self.labelled = Some((labels, now + rest));
             }
             Err(error) => {
                 self.labelled = None;
-                tended.errors.push(error.to_string());
+                outcome.errors.push(error.to_string());
             }
         }
     }
@@ -236,8 +250,8 @@ fn labels(plan: &CachePlan) -> Option<BTreeMap<SiteName, CacheLabels>> {
     )
 }
 
-/// Whether two versions of the group agree in everything that a plan rests on.
-fn is_decided_alike(one: &Group, other: &Group) -> bool {
+/// Whether two versions of the group agree in every input of a plan.
+fn has_same_plan_inputs(one: &Group, other: &Group) -> bool {
     one.uid == other.uid
         && one.spec == other.spec
         && one.epoch() == other.epoch()
@@ -257,7 +271,7 @@ pub(super) async fn attach<K: Cache, L: CachePublication, D: Database, S: GroupS
     if is_attached(group, &seen, &master.site) {
         return Ok(());
     }
-    // Before, since a Dragonfly refuses CLIENT KILL while it loads the master's data.
+    // Disconnect first, because Dragonfly rejects `CLIENT KILL` while it loads the master's data.
     if seen.is_master()
         && let Err(error) = ctx.cache.cut_clients(replica).await
     {
@@ -265,7 +279,7 @@ pub(super) async fn attach<K: Cache, L: CachePublication, D: Database, S: GroupS
     }
     ctx.cache.follow(replica, master).await?;
     let message = format!(
-        "the cache of \"{}\" was made a replica of that of \"{}\"",
+        "the cache at \"{}\" was reconfigured as a replica of \"{}\"",
         replica.site, master.site
     );
     ctx.ctx

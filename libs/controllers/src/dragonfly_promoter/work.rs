@@ -1,13 +1,13 @@
-//! What the program that moves the cache does with its commands.
+//! Dispatches the dragonfly promoter's commands.
 
 use bloodraven_ports::{Cache, CacheAddress, CachePublication, Clock, Database, GroupStore};
 use bloodraven_types::{Command, Fact, Group, GroupKey, RunRef};
 
-use super::{CacheContext, follow_takeover, sync_cache, take_over_cache};
+use super::{CacheContext, finish_takeover, sync_cache, take_over_cache};
 use crate::common::commands::Work;
 use crate::common::step_context::{CancelFlag, GivenCommand, Refused};
 
-/// What the program that moves the cache does with its commands.
+/// The dragonfly promoter's command handler.
 pub struct DragonflyPromoter<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     pub CacheContext<K, L, D, S, C>,
 );
@@ -28,7 +28,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Work f
     }
 
     async fn afterwards(&self, about: &RunRef, _: &Fact) {
-        follow_takeover(&self.0, about.run_id).await;
+        finish_takeover(&self.0, about.run_id).await;
     }
 
     async fn warm(&self, group: &GroupKey) {
@@ -45,14 +45,14 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Dragon
         group.filter(|group| !CacheAddress::all(group).is_empty())
     }
 
-    /// Connects to both servers of each site: MySQL, which the fence is proven by, and the cache.
+    /// Opens connections to each site's cache, and to its MySQL server for verifying the fence.
     pub async fn connect(&self, group: &Group) {
         let addresses = CacheAddress::all(group);
-        let looks = addresses.iter().map(|address| self.0.cache.observe(address));
-        let (_, looks) = futures::join!(self.0.ctx.sessions.warm(group), futures::future::join_all(looks));
-        for (address, look) in addresses.iter().zip(looks) {
-            if let Err(error) = look {
-                tracing::debug!(cache = %address, %error, "no connection kept warm");
+        let probes = addresses.iter().map(|address| self.0.cache.observe(address));
+        let (_, probes) = futures::join!(self.0.ctx.sessions.warm(group), futures::future::join_all(probes));
+        for (address, probe) in addresses.iter().zip(probes) {
+            if let Err(error) = probe {
+                tracing::debug!(cache = %address, %error, "cannot pre-connect to the cache");
             }
         }
     }

@@ -1,12 +1,13 @@
-//! Draining the source: application sessions are killed until those that were open at the fence are gone, or the time for that is over.
+//! Drains the source: kills application sessions until those that were open at the fence are gone, or the drain times
+//! out.
 //!
-//! A client that reconnects at once would keep the drain going until its deadline. Its new sessions are killed too, but not waited for: they
-//! cannot write, and they are killed again when the source becomes a replica.
+//! A client that reconnects immediately would keep the drain running until its deadline. New sessions are therefore
+//! killed but not waited for: they cannot write, and they are killed again when the source becomes a replica.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bloodraven_failover::claim;
+use bloodraven_failover::ownership::claim;
 use bloodraven_ports::{
     ApplicationSession, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation,
     StoreError,
@@ -18,18 +19,20 @@ use futures::future::join;
 
 use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
 
-/// Between two passes at most (PF-DRN-01).
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// Between the first passes: most sessions end in milliseconds.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-/// Writes stand still during a drain, so the pauses grow with it: to this part of the time so far.
-const SHARE: u32 = 8;
+/// Upper bound of the interval between passes (PF-DRN-01).
+const MAX_PASS_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between the first passes. Most sessions close within milliseconds.
+const MIN_PASS_INTERVAL: Duration = Duration::from_millis(2);
+/// The interval is the elapsed time divided by this value. A drain is part of the write outage, so polling starts fast
+/// and then backs off.
+const PASS_INTERVAL_DIVISOR: u32 = 8;
 
-/// What a look at the source found, and the session that it was taken on.
-struct Look<S> {
+/// The source's state and application sessions, with the session that read them.
+struct SourceSnapshot<S> {
     session: S,
     observed: ServerObservation,
-    /// Which server the source is and whether it is fenced count also where its sessions cannot be listed.
+    /// Kept as a `Result`, because the source's identity and fence must be checked even if its sessions cannot be
+    /// listed.
     applications: Result<Vec<ApplicationSession>, DatabaseError>,
 }
 
@@ -39,7 +42,7 @@ enum Pass {
     Done {
         protected: Vec<NamedSession>,
     },
-    /// Some of them were still there; one is named.
+    /// Some of the original sessions were still open; `example` is one of them.
     Left {
         count: u32,
         example: NamedSession,
@@ -52,25 +55,26 @@ enum Pass {
 struct Progress {
     /// The sessions that a `KILL` was sent for.
     targeted: BTreeSet<u64>,
-    /// How many of them are gone, as far as is known.
+    /// The number of targeted sessions that are known to be gone.
     killed: u32,
     /// The sessions that the first pass found.
     original: Option<BTreeSet<u64>>,
 }
 
-/// Ends the source's application sessions.
+/// Kills the source's application sessions.
 ///
-/// A query that fails on a source that still answers is no lost source: the drain goes on to its deadline (PF-DRN-02).
+/// A failed query does not make the source lost as long as it responds: the drain continues until its deadline
+/// (PF-DRN-02).
 ///
 /// # Errors
-/// [`Refused`] when the record no longer asks for it.
+/// [`Refused`] if the record no longer requests the drain.
 pub async fn drain<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     given: &GivenCommand<DrainSource>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     let mut loss = LossWindow::default();
-    let (group, early) = read_and_look(ctx, given, &mut loss).await;
+    let (group, early) = read_group_and_snapshot(ctx, given, &mut loss).await;
     let group = group.map_err(Refused::Gone)?;
     claim::check_claimed(&group, &given.about, None, ctx.clock.now())?;
     let Some(address) = address(&group, given) else {
@@ -79,12 +83,12 @@ pub async fn drain<D: Database, S: GroupStore, C: Clock>(
             format!("site \"{}\" is not in spec.sites", given.command.source),
         ));
     };
-    let mut early = early.filter(|look| *look.session.address() == address);
+    let mut early = early.filter(|snapshot| *snapshot.session.address() == address);
     let mut progress = Progress::default();
     let start = ctx.clock.monotonic();
     loop {
         let began = ctx.clock.monotonic();
-        let left = match one_pass(ctx, (early.take(), &address), given, &mut progress).await {
+        let left = match run_pass(ctx, (early.take(), &address), given, &mut progress).await {
             Ok(Pass::Done { protected }) => return Ok(done(progress.killed, protected)),
             Ok(Pass::Left { count, example }) => {
                 loss.answered();
@@ -99,22 +103,24 @@ pub async fn drain<D: Database, S: GroupStore, C: Clock>(
                 Err(error.to_string())
             }
         };
-        // A silent source is waited for past the deadline, until it answers or its loss window is over: the next step would begin
-        // a window of its own, and the run needs the source's answer before it goes on anyway (PF-LOS-01).
+        // Wait for an unresponsive source past the deadline, until it responds or its loss window expires. The next
+        // step would start a new window, and the run cannot continue without a response from the source anyway
+        // (PF-LOS-01).
         if ctx.clock.now() >= given.command.deadline && loss.is_answering() {
-            return Ok(out_of_time(given, left, progress.killed));
+            return Ok(timed_out(given, left, progress.killed));
         }
         if cancel.is_set() {
             return Err(Refused::Cancelled);
         }
         ctx.clock
-            .sleep(pause(ctx.clock.monotonic().saturating_sub(start)))
+            .sleep(pass_interval(ctx.clock.monotonic().saturating_sub(start)))
             .await;
     }
 }
 
-/// The end of a drain whose time is over: how many sessions are left, and one of them, or why the last pass failed.
-fn out_of_time(given: &GivenCommand<DrainSource>, left: Result<(u32, NamedSession), String>, killed: u32) -> Fact {
+/// The fact for a drain that timed out: the number of remaining sessions, or the error of the last pass. Logs one of
+/// the remaining sessions.
+fn timed_out(given: &GivenCommand<DrainSource>, left: Result<(u32, NamedSession), String>, killed: u32) -> Fact {
     match left {
         Ok((left, example)) => {
             let session = example.to_string();
@@ -125,71 +131,72 @@ fn out_of_time(given: &GivenCommand<DrainSource>, left: Result<(u32, NamedSessio
     }
 }
 
-/// Before the next pass of a drain that has taken so long.
-fn pause(taken: Duration) -> Duration {
-    (taken / SHARE).clamp(FIRST_PAUSE, LONGEST_PAUSE)
+/// The delay before the next pass of a drain that has run for `elapsed`.
+fn pass_interval(elapsed: Duration) -> Duration {
+    (elapsed / PASS_INTERVAL_DIVISOR).clamp(MIN_PASS_INTERVAL, MAX_PASS_INTERVAL)
 }
 
-/// Reads the claim, and looks at the source in the meantime if a session to it is idle. A look that came to nothing is left to the first
-/// pass. One that has begun is waited for: a statement that is given up has to be killed on a connection of its own, while writes stand
-/// still. What the source was silent for meanwhile counts, and what the API server took beyond that does not.
-async fn read_and_look<D: Database, S: GroupStore, C: Clock>(
+/// Reads the claim and, if an idle session to the source exists, takes a snapshot concurrently. If the snapshot fails,
+/// the first pass takes another. A snapshot in progress is always awaited: an abandoned statement would have to be
+/// killed over a new connection, during the write outage. Only the snapshot's duration counts toward the loss window,
+/// not any extra time that the API server took.
+async fn read_group_and_snapshot<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     given: &GivenCommand<DrainSource>,
     loss: &mut LossWindow,
-) -> (Result<Group, StoreError>, Option<Look<D::Session>>) {
+) -> (Result<Group, StoreError>, Option<SourceSnapshot<D::Session>>) {
     let read = ctx.store.get(&given.about.group);
     let Some(session) = ctx.sessions.idle_to(&given.command.source) else {
         return (read.await, None);
     };
-    let asked = session.address().clone();
-    let look = async {
+    let session_address = session.address().clone();
+    let snapshot = async {
         let began = ctx.clock.monotonic();
-        // A session that hangs shows it here in a moment, and in a look after its whole timeout.
-        let looked = match ctx.sessions.sound(session).await {
-            Ok(session) => look_on(session).await,
+        // A ping detects a hung session quickly; the snapshot would take its full timeout.
+        let outcome = match ctx.sessions.ping_idle(session).await {
+            Ok(session) => take_snapshot(session).await,
             Err(error) => Err(error),
         };
-        (looked, ctx.clock.monotonic().saturating_sub(began))
+        (outcome, ctx.clock.monotonic().saturating_sub(began))
     };
-    let (group, (looked, took)) = join(read, look).await;
-    if let (Ok(group), Err(error)) = (&group, &looked)
-        && address(group, given) == Some(asked)
+    let (group, (outcome, took)) = join(read, snapshot).await;
+    if let (Ok(group), Err(error)) = (&group, &outcome)
+        && address(group, given) == Some(session_address)
     {
         let now = ctx.clock.monotonic();
         loss.failed(error, now.saturating_sub(took), now);
     }
-    (group, looked.ok())
+    (group, outcome.ok())
 }
 
-async fn look_on<S: DatabaseSession>(mut session: S) -> Result<Look<S>, DatabaseError> {
+async fn take_snapshot<S: DatabaseSession>(mut session: S) -> Result<SourceSnapshot<S>, DatabaseError> {
     let observed = session.observe().await?;
     let applications = session.application_sessions().await;
-    Ok(Look {
+    Ok(SourceSnapshot {
         session,
         observed,
         applications,
     })
 }
 
-/// Ends the sessions that a look has found: the `early` one, or one that is taken for it.
-async fn one_pass<D: Database, S: GroupStore, C: Clock>(
+/// Kills the sessions listed in the `early` snapshot, or in a new snapshot if there is none.
+async fn run_pass<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    (early, address): (Option<Look<D::Session>>, &ServerAddress),
+    (early, address): (Option<SourceSnapshot<D::Session>>, &ServerAddress),
     given: &GivenCommand<DrainSource>,
     progress: &mut Progress,
 ) -> Result<Pass, DatabaseError> {
-    let Look {
+    let SourceSnapshot {
         mut session,
         observed,
         applications,
     } = match early {
-        Some(look) => look,
-        None => look_on(ctx.sessions.checked(address).await?).await?,
+        Some(snapshot) => snapshot,
+        None => take_snapshot(ctx.sessions.checked(address).await?).await?,
     };
     if observed.server_uuid != given.command.source_server_uuid {
         return Ok(Pass::Unfenced(format!(
-            "the source is server {} now",
+            "the source's server_uuid changed to {}",
             observed.server_uuid
         )));
     }
@@ -199,7 +206,7 @@ async fn one_pass<D: Database, S: GroupStore, C: Clock>(
     let applications = applications?;
     let denied = match session.kill_all(&applications).await {
         Err(error @ DatabaseError::Refused { .. }) => {
-            tracing::warn!(%error, "a session cannot be ended");
+            tracing::warn!(%error, "cannot kill a session");
             Vec::new()
         }
         denied => denied?,
@@ -235,10 +242,11 @@ fn named(session: &ApplicationSession) -> NamedSession {
     }
 }
 
-/// Nothing would change by waiting for the protected sessions: they cannot write, and the fencer may not kill them.
+/// The fact for a completed drain. Waiting for protected sessions is pointless: they cannot write, and the fencer may
+/// not kill them.
 fn done(killed: u32, protected_sessions: Vec<NamedSession>) -> Fact {
     for session in &protected_sessions {
-        tracing::warn!(%session, "a session cannot be ended: its account has more rights than the controllers'");
+        tracing::warn!(%session, "cannot kill a session: its account has more privileges than the controllers' account");
     }
     Fact::Drained(Drained {
         remaining_connections: u32::try_from(protected_sessions.len()).ok(),

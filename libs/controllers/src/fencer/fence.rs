@@ -1,10 +1,12 @@
-//! Fencing the source: same server, writable, `super_read_only=ON`, read back, set taken, every peer seen read-only.
+//! Fences the source: verifies its identity and that it is writable, sets `super_read_only=ON`, reads the setting back,
+//! captures the GTID set, and confirms that every peer is read-only.
 
 use std::time::Duration;
 
-use bloodraven_failover::claim::NotLive;
-use bloodraven_failover::judge::{self, Grant, Peers};
-use bloodraven_failover::{deadlines, preflight};
+use bloodraven_failover::checks::judge::{self, Grant, Peers};
+use bloodraven_failover::checks::preflight;
+use bloodraven_failover::deadlines;
+use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerObservation};
 use bloodraven_types::command::FenceSource;
 use bloodraven_types::fact::{Fact, Fenced, StepFailed};
@@ -15,10 +17,10 @@ use crate::common::fence_blockers::ClearedBlockers;
 use crate::common::probe;
 use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
 
-/// How long to wait before a fence that could not be applied or proven is tried again.
-const RETRY: Duration = Duration::from_millis(100);
-/// Between two looks at the transactions that are prepared: their coordinator commits them within moments.
-const LOOK: Duration = Duration::from_millis(20);
+/// Delay before retrying a fence that could not be applied or proven.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// Poll interval for prepared XA transactions, which their coordinator normally commits within moments.
+const XA_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 struct Fencing<'a, D: Database, S: GroupStore, C: Clock> {
     ctx: &'a StepContext<D, S, C>,
@@ -27,16 +29,16 @@ struct Fencing<'a, D: Database, S: GroupStore, C: Clock> {
     loss: LossWindow,
     /// Whether this process has sent the fence (PF-FEN-05, PF-RBK-06).
     sent: bool,
-    /// Must-answer peers that were silent at some attempt after the fence.
-    silent_once: Vec<SiteName>,
+    /// Required peers that did not respond to at least one probe after the fence.
+    unresponsive_peers: Vec<SiteName>,
     blockers: ClearedBlockers,
 }
 
 /// Fences the source (PF-FEN-02 to PF-FEN-05).
 ///
 /// # Errors
-/// [`Refused`] when the record no longer asks for it: then nothing was sent, or what was sent is for the record's next
-/// state to judge.
+/// [`Refused`] if the record no longer requests the fence. Either nothing was sent, or the record's next state deals
+/// with the result.
 pub async fn fence<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     given: &GivenCommand<FenceSource>,
@@ -48,10 +50,10 @@ pub async fn fence<D: Database, S: GroupStore, C: Clock>(
         cancel,
         loss: LossWindow::default(),
         sent: false,
-        silent_once: Vec::new(),
+        unresponsive_peers: Vec::new(),
         blockers: ClearedBlockers::begin(ctx.clock.monotonic(), given.command.grace.get()),
     };
-    if let Some(failed) = fencing.outdated().await {
+    if let Some(failed) = fencing.recheck_stale_grant().await {
         return Ok(failed);
     }
     let mut last = None;
@@ -71,18 +73,18 @@ pub async fn fence<D: Database, S: GroupStore, C: Clock>(
                 let detail = format!("site \"{}\" is not in spec.sites", given.command.source);
                 return Ok(fencing.failed(Reason::UnknownSite, detail));
             }
-            // What kept the fence from being set in time is worth more than that the time is over.
+            // The error that delayed the fence is more useful than "deadline passed".
             (Err(StepError::Refused(Refused::NotLive(NotLive::DeadlinePassed { .. }))), Some(detail)) => {
                 return Ok(fencing.failed(Reason::FenceFailed, detail));
             }
             (Err(StepError::Refused(refused)), _) => return Err(refused),
         };
-        tracing::warn!(run = %given.about.run_id, reason = %Reason::FenceFailed, detail, "the fence is not proven yet; trying again");
-        if ctx.clock.now().after(RETRY) >= given.command.deadline {
+        tracing::warn!(run = %given.about.run_id, reason = %Reason::FenceFailed, detail, "fence not confirmed yet; retrying");
+        if ctx.clock.now().after(RETRY_INTERVAL) >= given.command.deadline {
             return Ok(fencing.failed(Reason::FenceFailed, detail));
         }
         last = Some(detail);
-        ctx.pause(RETRY, cancel).await?;
+        ctx.pause(RETRY_INTERVAL, cancel).await?;
     }
 }
 
@@ -93,76 +95,88 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
             .ctx
             .authority(&command.source, &self.given.about, command.deadline, self.cancel);
         let Authority { mut session, group } = taken.await?;
-        match self.set_and_read(&group, &mut session).await {
+        match self.apply_and_verify(&group, &mut session).await {
             Ok(fenced) => {
-                // The lock is given back while the peers are asked: none of it changes the source any more.
-                let ((), proven) = futures::join!(self.ctx.give_back(session), self.prove(&group, fenced));
+                // Release the role lock while the peers are probed: nothing changes the source from here on.
+                let ((), proven) = futures::join!(self.ctx.release_role_lock(session), self.prove(&group, fenced));
                 proven
             }
-            Err(error) => self.ctx.give_back_after(session, Err(error)).await,
+            Err(error) => self.ctx.release_role_lock_after(session, Err(error)).await,
         }
     }
 
-    /// An API server that hangs may take the intent in long after the probes have passed. Then they are made again before anything is sent: a
-    /// target that has been lost meanwhile would cost the outage of a whole rollback.
-    async fn outdated(&self) -> Option<Fact> {
+    /// Repeats the admission probes before anything is sent, if they are stale. A hung API server may commit the fence
+    /// intent long after the probes passed, and a target that was lost in the meantime would cost the write outage of a
+    /// full rollback.
+    async fn recheck_stale_grant(&self) -> Option<Fact> {
         let left = self.given.command.deadline.since(self.ctx.clock.now());
-        if !self.given.first_hand || left + deadlines::EVIDENCE >= deadlines::FENCE {
+        if !self.given.first_hand || left + deadlines::GRANT_MAX_AGE >= deadlines::FENCE {
             return None;
         }
-        // Where the group cannot be read, taking the authority says what is wrong.
+        // If the group cannot be read, `attempt` reports the error when it takes the role lock.
         let group = self.ctx.store.get(&self.given.about.group).await.ok()?;
         let target = &group.run()?.target_site;
         let answers = probe::sites(self.ctx, &group, &[]).await;
         let source = answers.get(&self.given.command.source);
         if source.is_some_and(|answer| answer.as_ref().is_ok_and(ServerObservation::is_fenced)) {
-            // Whose fence that is, is told by the look under the lock.
+            // The source is already read-only. `attempt` checks under the role lock whether this run fenced it.
             return None;
         }
         let Grant::Waiting(waiting) = judge::grant(&group, target, &answers) else {
             return None;
         };
         let detail = format!(
-            "the claim was written long after its probes had passed, and they do not pass any more ({}: {})",
+            "the claim was written long after the admission probes passed, and they now fail ({}: {})",
             waiting.reason, waiting.detail
         );
         Some(self.failed(Reason::FenceFailed, detail))
     }
 
-    async fn set_and_read(&mut self, group: &Group, session: &mut D::Session) -> Result<ServerObservation, StepError> {
+    async fn apply_and_verify(
+        &mut self,
+        group: &Group,
+        session: &mut D::Session,
+    ) -> Result<ServerObservation, StepError> {
         let before = session.observe().await?;
         self.loss.answered();
         let expected = self.given.command.source_server_uuid;
         if before.server_uuid != expected {
-            let detail = format!("the source is server {}, not {expected}", before.server_uuid);
+            let detail = format!(
+                "the source's server_uuid is {}, expected {expected}",
+                before.server_uuid
+            );
             return Err(self.failed(Reason::AuthorityChanged, detail).into());
         }
         let is_unsent = before.is_fenced() && !self.sent && self.given.first_hand;
-        if is_unsent && !self.was_restarted(session).await? && !self.is_guarded(group, session).await {
-            let detail = "the source turned read-only before the fence was sent".to_owned();
+        if is_unsent && !self.was_restarted(session).await? && !self.is_fenced_by_guard(group, session).await {
+            let detail = "the source became read-only before the fence was sent".to_owned();
             return Err(self.failed(Reason::AuthorityChanged, detail).into());
         }
         if !before.is_fenced() || is_unsent {
             self.sent = true;
             self.blockers.set_super_read_only(session, &self.ctx.clock).await?;
         }
-        // The set has whatever was committed until then. A transaction that is prepared now may be in it, so the set is read anew once that is
-        // over; one that is prepared later is not, and the gate finds the source ahead.
+        // The GTID set covers everything committed so far. A transaction that is prepared now may belong in it, so read
+        // the set again once the transaction has finished. A transaction prepared later is not in the set, and the gate
+        // then finds the source ahead.
         let mut after = session.observe().await?;
         while session.prepared().await?.is_some_and(|prepared| !prepared.is_empty()) {
-            if let Some(left) = self.left_prepared(session).await? {
+            if let Some(left) = self.wait_for_prepared_xa(session).await? {
                 return Err(self.failed(Reason::FenceFailed, left).into());
             }
             after = session.observe().await?;
         }
         if after.server_uuid != expected {
-            let detail = format!("the source became server {} while it was fenced", after.server_uuid);
+            let detail = format!(
+                "the source's server_uuid changed to {} during the fence",
+                after.server_uuid
+            );
             return Err(self.failed(Reason::AuthorityChanged, detail).into());
         }
         if after.is_fenced() {
             if after.offline_mode {
-                // An earlier process has shut the clients out for a fence that was refused, and has not lived to let them in again. They may
-                // read.
+                // An earlier process set `offline_mode` for a fence that was refused, and exited before clearing it.
+                // Clients are allowed to read.
                 session.let_in().await?;
             }
             return Ok(after);
@@ -170,32 +184,35 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
         Err(StepError::Server(DatabaseError::Malformed {
             site: session.address().site.clone(),
             statement: "SELECT @@GLOBAL.read_only, @@GLOBAL.super_read_only".to_owned(),
-            detail: "read_only and super_read_only do not both read ON right after it was set".to_owned(),
+            detail: "read_only and super_read_only are not both ON immediately after setting super_read_only"
+                .to_owned(),
         }))
     }
 
-    /// Whether the source was restarted since the claim was granted, and so is read-only because a server boots so: no other program and no
-    /// administrator has fenced it. The run fences it like any other and goes on, since no site takes writes until it has ended.
+    /// Whether the source restarted after the claim was granted. It is then read-only because servers boot read-only,
+    /// not because another controller or an administrator fenced it. The run fences it as usual and continues, since no
+    /// site accepts writes until the run completes.
     async fn was_restarted(&self, session: &mut D::Session) -> Result<bool, DatabaseError> {
         let left = self.given.command.deadline.since(self.ctx.clock.now());
-        let since_granted = deadlines::FENCE.saturating_sub(left) + deadlines::EVIDENCE;
+        let since_granted = deadlines::FENCE.saturating_sub(left) + deadlines::GRANT_MAX_AGE;
         match session.examine().await {
             Ok(examined) => Ok(Duration::from_secs(examined.uptime_seconds) <= since_granted),
-            // Then the fence counts as another authority's.
+            // Without the uptime, the fence is attributed to someone else.
             Err(DatabaseError::Refused { .. } | DatabaseError::Malformed { .. }) => Ok(false),
             Err(error) => Err(error),
         }
     }
 
-    /// Whether the guard inside the source has fenced it: it does once the source's sidecar is gone and the lease has run out.
-    async fn is_guarded(&self, group: &Group, session: &mut D::Session) -> bool {
+    /// Whether the source's guard has fenced it, which happens when the sidecar is gone and the lease has expired.
+    async fn is_fenced_by_guard(&self, group: &Group, session: &mut D::Session) -> bool {
         group.spec.write_lease.enabled && session.guard().await.is_ok_and(|guard| !guard.lock_held)
     }
 
-    /// `super_read_only` stops neither `XA PREPARE` nor `XA COMMIT` of what was written before it: each is a write past the fence.
-    /// Admission has looked for such transactions, but one may have been prepared since. The fencer may not end what is left of them after
-    /// the grace, so the run goes back and names it (X-FEN-04).
-    async fn left_prepared(&self, session: &mut D::Session) -> Result<Option<String>, DatabaseError> {
+    /// Waits up to the grace period for prepared XA transactions to finish, and returns an error message if any remain.
+    /// `super_read_only` blocks neither `XA PREPARE` nor `XA COMMIT` of earlier changes, so both write past the fence.
+    /// Admission checks for such transactions, but one may have been prepared since. The fencer must not resolve them,
+    /// so the run rolls back and lists them (X-FEN-04).
+    async fn wait_for_prepared_xa(&self, session: &mut D::Session) -> Result<Option<String>, DatabaseError> {
         let command = &self.given.command;
         let end = self.ctx.clock.monotonic() + command.grace.get();
         loop {
@@ -205,16 +222,16 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
             }
             if self.ctx.clock.monotonic() >= end {
                 return Ok(Some(format!(
-                    "XA transactions are prepared on \"{}\", and no fence stops their XA COMMIT; commit or roll them back first: {}",
+                    "XA transactions are prepared on \"{}\", and a fence cannot block their XA COMMIT; commit or roll them back first: {}",
                     command.source,
                     preflight::listed(&prepared)
                 )));
             }
-            self.ctx.clock.sleep(LOOK).await;
+            self.ctx.clock.sleep(XA_POLL_INTERVAL).await;
         }
     }
 
-    /// The fence is applied; every peer must be seen read-only before it counts as proven.
+    /// Proves an applied fence by confirming that every peer is read-only.
     async fn prove(&mut self, group: &Group, fenced: ServerObservation) -> Result<Fact, StepError> {
         let source = &self.given.command.source;
         let answers = probe::sites(self.ctx, group, &[source]).await;
@@ -224,18 +241,18 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
             silent_readers,
         } = judge::peers(group, &[source], &answers);
         if let Some(site) = writable.first() {
-            let detail = format!("site \"{site}\" answers writable while the source is fenced");
+            let detail = format!("site \"{site}\" is writable while the source is fenced");
             return Ok(self.failed(Reason::ForeignWritable, detail));
         }
         if let Some((site, error)) = unreadable.first() {
-            if !self.silent_once.contains(site) {
-                self.silent_once.push(site.clone());
+            if !self.unresponsive_peers.contains(site) {
+                self.unresponsive_peers.push(site.clone());
             }
             return Err(StepError::NotYet(format!(
-                "site \"{site}\" does not answer after the fence: {error}"
+                "site \"{site}\" is not responding after the fence: {error}"
             )));
         }
-        let unreachable_peers = self.silent_once.iter().cloned().chain(silent_readers).collect();
+        let unreachable_peers = self.unresponsive_peers.iter().cloned().chain(silent_readers).collect();
         Ok(Fact::Fenced(Fenced {
             source_server_uuid: fenced.server_uuid,
             gtid_set: fenced.gtid_executed,
@@ -246,7 +263,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
     }
 
     fn failed(&self, reason: Reason, detail: String) -> Fact {
-        let detail = format!("{detail}{}", self.blockers.told());
+        let detail = format!("{detail}{}", self.blockers.error_suffix());
         Fact::FenceFailed(StepFailed {
             reason,
             detail,

@@ -1,4 +1,4 @@
-//! The fencer: takes writes from the source of a run, waits for its sessions, and gives the writes back when the run goes back.
+//! The fencer: makes the source of a run read-only, drains its sessions, and makes it writable again on rollback.
 
 pub mod drain;
 pub mod fence;
@@ -10,7 +10,7 @@ use bloodraven_types::{Command, Fact, GroupKey};
 use crate::common::commands::Work;
 use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext};
 
-/// What the fencer does with its commands.
+/// Executes the fencer's commands.
 pub struct Fencer<D: Database, S: GroupStore, C: Clock>(pub StepContext<D, S, C>);
 
 impl<D: Database, S: GroupStore, C: Clock> Work for Fencer<D, S, C> {

@@ -1,8 +1,8 @@
-//! Unfencing the source: every step decided live, and only the run's own fence is ever lifted.
+//! Unfences the source. Every decision is based on live reads, and only the run's own fence is ever lifted.
 
 use std::time::Duration;
 
-use bloodraven_failover::judge::{self, Answers};
+use bloodraven_failover::checks::judge::{self, Answers};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, Database, DatabaseSession, GroupStore, ServerObservation};
 use bloodraven_types::command::UnfenceSource;
@@ -15,12 +15,12 @@ use crate::common::probe;
 use crate::common::role;
 use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
 
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Makes the source writable again (PF-RBK-02 to PF-RBK-09).
 ///
 /// # Errors
-/// [`Refused`] when the record no longer asks for it.
+/// [`Refused`] if the record no longer requests the unfence.
 pub async fn unfence<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     given: &GivenCommand<UnfenceSource>,
@@ -36,7 +36,7 @@ pub async fn unfence<D: Database, S: GroupStore, C: Clock>(
             Err(StepError::Refused(refused)) => return Err(refused),
             Err(StepError::SiteGone) => {
                 let detail = format!("site \"{}\" is not in spec.sites", given.command.source);
-                return Ok(unseen(UnfenceObstacle::StatementsFailed, detail));
+                return Ok(failed_without_probe(UnfenceObstacle::StatementsFailed, detail));
             }
             Err(StepError::NotYet(detail)) => {
                 loss.answered();
@@ -45,16 +45,16 @@ pub async fn unfence<D: Database, S: GroupStore, C: Clock>(
             Err(StepError::Server(error)) => {
                 let over = loss.failed(&error, began, ctx.clock.monotonic());
                 if over || (error.is_no_answer() && !given.command.retry) {
-                    return Ok(unseen(UnfenceObstacle::SourceLost, error.to_string()));
+                    return Ok(failed_without_probe(UnfenceObstacle::SourceLost, error.to_string()));
                 }
                 error.to_string()
             }
         };
-        tracing::warn!(run = %given.about.run_id, detail, "the source is not unfenced yet; trying again");
-        if ctx.clock.now().after(RETRY) >= given.command.deadline {
-            return Ok(unseen(UnfenceObstacle::StatementsFailed, detail));
+        tracing::warn!(run = %given.about.run_id, detail, "source not unfenced yet; retrying");
+        if ctx.clock.now().after(RETRY_INTERVAL) >= given.command.deadline {
+            return Ok(failed_without_probe(UnfenceObstacle::StatementsFailed, detail));
         }
-        ctx.pause(RETRY, cancel).await?;
+        ctx.pause(RETRY_INTERVAL, cancel).await?;
     }
 }
 
@@ -67,12 +67,13 @@ async fn attempt<D: Database, S: GroupStore, C: Clock>(
     let command = &given.command;
     let taken = ctx.authority(&command.source, &given.about, command.deadline, cancel);
     let Authority { mut session, group } = taken.await?;
-    let outcome = on_source(ctx, (given, cancel), &group, &mut session, sent).await;
-    ctx.give_back_after(session, outcome).await
+    let outcome = unfence_source(ctx, (given, cancel), &group, &mut session, sent).await;
+    ctx.release_role_lock_after(session, outcome).await
 }
 
-/// `sent` says whether this process has opened the source already: then a writable source is its own doing.
-async fn on_source<D: Database, S: GroupStore, C: Clock>(
+/// Unfences the source under the role lock. `sent` is true once this process has sent the unfence, in which case a
+/// writable source is its own result.
+async fn unfence_source<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     (given, cancel): (&GivenCommand<UnfenceSource>, &CancelFlag),
     group: &Group,
@@ -89,28 +90,28 @@ async fn on_source<D: Database, S: GroupStore, C: Clock>(
     );
     let source = source?;
     if let Some(fact) = judge_source(group, given, &source, &answers)? {
-        return Ok(seen(fact, &source, *sent));
+        return Ok(with_source_state(fact, &source, *sent));
     }
-    // A silent site may have held the answers up: the claim is read again right before the write (PF-CLM-04).
+    // An unresponsive site may have delayed the probes, so read the claim again right before the write (PF-CLM-04).
     let group = ctx.claimed(&given.about, command.deadline, cancel).await?;
-    // The target may hold the lease by now, and the source has given it back since it was fenced.
+    // The source released the lease when it was fenced, and the target may hold it by now.
     let holder = HolderIdentity::new(command.source.clone(), source.server_uuid);
     let lease_given = lease::give((&ctx.store, &ctx.clock), &group, lease, &holder).await;
     let window = lease_given.map_err(StepError::NotYet)?;
-    let answers = match probe::refreshed(ctx, &group, &except, began).await {
+    let answers = match probe::refresh_if_stale(ctx, &group, &except, began).await {
         Some(answers) => match judge_source(&group, given, &source, &answers)? {
-            Some(fact) => return Ok(seen(fact, &source, *sent)),
+            Some(fact) => return Ok(with_source_state(fact, &source, *sent)),
             None => answers,
         },
         None => answers,
     };
     window.check(&ctx.clock).map_err(StepError::NotYet)?;
     *sent = true;
-    open(given, (session, &group.spec), &answers).await
+    make_writable(given, (session, &group.spec), &answers).await
 }
 
-/// What a judgement tells, with what is known of the source itself.
-fn seen(mut fact: Fact, source: &ServerObservation, sent: bool) -> Fact {
+/// Adds the source's `server_uuid` to the fact, and clears `already_writable` if this process sent the unfence.
+fn with_source_state(mut fact: Fact, source: &ServerObservation, sent: bool) -> Fact {
     if let Fact::UnfenceFailed(failed) = &mut fact {
         failed.source_server_uuid = Some(source.server_uuid);
     }
@@ -120,7 +121,7 @@ fn seen(mut fact: Fact, source: &ServerObservation, sent: bool) -> Fact {
     fact
 }
 
-async fn open<S: DatabaseSession>(
+async fn make_writable<S: DatabaseSession>(
     given: &GivenCommand<UnfenceSource>,
     (session, spec): (&mut S, &GroupSpec),
     answers: &Answers,
@@ -131,11 +132,12 @@ async fn open<S: DatabaseSession>(
     if opened.server_uuid == command.source_server_uuid && opened.serves_writes() {
         return Ok(unfenced(command, &opened, false, answers));
     }
-    let detail = "the source does not read writable right after it was opened";
+    let detail = "the source is not writable immediately after the unfence";
     Err(StepError::NotYet(detail.to_owned()))
 }
 
-/// What the source and the other sites say against an unfence (PF-RBK-02). Nothing means that the fence is the run's own and is to be lifted.
+/// Checks the source and the other sites for reasons not to unfence (PF-RBK-02). `None` means that the fence is the
+/// run's own and should be lifted.
 fn judge_source(
     group: &Group,
     given: &GivenCommand<UnfenceSource>,
@@ -143,11 +145,11 @@ fn judge_source(
     answers: &Answers,
 ) -> Result<Option<Fact>, StepError> {
     let command = &given.command;
-    let told = |fact| Ok(Some(fact));
+    let finish = |fact| Ok(Some(fact));
     let target = answers.get(&command.target).and_then(|answer| answer.as_ref().ok());
-    let replicating = target_replicates(command, answers);
+    let replicating = is_target_replicating(command, answers);
     if source.serves_writes() {
-        return told(judge_open_source(group, given, source, answers));
+        return finish(judge_writable_source(group, given, source, answers));
     }
     let half_open = target.is_some_and(|target| target.read_only && !target.super_read_only);
     let restored_by_us = command.target_server_uuid.is_some();
@@ -158,43 +160,47 @@ fn judge_source(
     };
     let writable = judge::peers(group, except, answers).writable;
     if let Some(site) = writable.first() {
-        let detail = format!("site \"{site}\" answers writable, so the source stays fenced");
-        return told(failed(UnfenceObstacle::ForeignWritable, detail, replicating, writable));
+        let detail = format!("site \"{site}\" is writable, so the source stays fenced");
+        return finish(failed(UnfenceObstacle::ForeignWritable, detail, replicating, writable));
     }
     let foreign = if source.server_uuid != command.source_server_uuid {
         let server = source.server_uuid;
         Some(format!(
-            "the source is server {server}, the fence was recorded for another one"
+            "the source's server_uuid is {server}, but the fence was recorded for a different server"
         ))
     } else if !command.attributable {
-        Some("authority over the source moved before the run's fence was applied".to_owned())
+        Some("control of the source changed hands before the run's fence was applied".to_owned())
     } else {
         None
     };
     if let Some(detail) = foreign {
         let cause = UnfenceObstacle::FenceNotAttributable;
-        return told(failed(cause, detail, replicating, Vec::new()));
+        return finish(failed(cause, detail, replicating, Vec::new()));
     }
-    // The promoter could not set it back: the source stays fenced while privileged accounts can write there.
+    // The promoter could not restore `super_read_only`. The source stays fenced while privileged accounts can write to
+    // the target.
     if half_open && restored_by_us {
         return Err(StepError::NotYet(
-            "the target does not read super_read_only=ON".to_owned(),
+            "the target does not have super_read_only=ON".to_owned(),
         ));
     }
-    // One that crashed and came back without its last commits is not opened: another site has them.
-    let has_more = answers
-        .iter()
-        .find(|(_, answer)| answer.as_ref().is_ok_and(|answer| lacks(source, answer)));
+    // A source that lost its last commits in a crash must not become writable while another site has them.
+    let has_more = answers.iter().find(|(_, answer)| {
+        answer
+            .as_ref()
+            .is_ok_and(|answer| has_lost_transactions(source, answer))
+    });
     if let Some((site, _)) = has_more {
         return Err(StepError::NotYet(format!(
-            "site \"{site}\" has writes of the source that it has lost"
+            "site \"{site}\" has transactions that the source committed but has since lost"
         )));
     }
     Ok(None)
 }
 
-/// A source that takes writes already needs no unfence, unless the target that the run has opened takes them too.
-fn judge_open_source(
+/// A source that is already writable needs no unfence. It is a failure only if the run's promotion has left the target
+/// writable too.
+fn judge_writable_source(
     group: &Group,
     given: &GivenCommand<UnfenceSource>,
     source: &ServerObservation,
@@ -205,7 +211,7 @@ fn judge_open_source(
     if target.is_some_and(|target| !target.read_only) && command.target_server_uuid.is_some() {
         let detail = "the rollback found another writable site beside the writable source".to_owned();
         let sites = vec![command.source.clone(), command.target.clone()];
-        let replicating = target_replicates(command, answers);
+        let replicating = is_target_replicating(command, answers);
         return failed(UnfenceObstacle::BothWritable, detail, replicating, sites);
     }
     let others = judge::peers(group, &[&command.source], answers).writable;
@@ -215,8 +221,8 @@ fn judge_open_source(
     unfenced(command, source, true, answers)
 }
 
-/// Whether another server has transactions of the source that the source itself has not.
-fn lacks(source: &ServerObservation, other: &ServerObservation) -> bool {
+/// Whether `other` has transactions that originated on the source but are missing there.
+fn has_lost_transactions(source: &ServerObservation, other: &ServerObservation) -> bool {
     let set = |text: &str| text.parse::<GtidSet>().unwrap_or_default();
     let received = other.channels.iter().map(|channel| set(&channel.retrieved_gtid_set));
     let all = received.fold(set(&other.gtid_executed), |all, more| all.union(&more));
@@ -224,17 +230,18 @@ fn lacks(source: &ServerObservation, other: &ServerObservation) -> bool {
     !own.subtract(&set(&source.gtid_executed)).is_empty()
 }
 
-/// A target that does not answer is not known to have lost its channel; the promoter has reported what it did there. A receiver that
-/// has just lost its source connects again by itself: only an applier that stands still was stopped.
-fn target_replicates(command: &UnfenceSource, answers: &Answers) -> bool {
+/// An unresponsive target is not known to have lost its channel; the promoter has reported what it did there. Only the
+/// applier is checked, because a receiver that has just lost its source reconnects automatically.
+fn is_target_replicating(command: &UnfenceSource, answers: &Answers) -> bool {
     match answers.get(&command.target) {
         Some(Ok(target)) => !target.channels.is_empty() && target.channels.iter().all(|channel| channel.sql_running),
         Some(Err(_)) | None => command.target_server_uuid.is_none(),
     }
 }
 
-/// Whether the target is known to take writes from no account; one that no promotion was intended for was never touched.
-fn target_is_fenced(command: &UnfenceSource, answers: &Answers) -> bool {
+/// Whether the target is known to reject writes from every account. A target without a promotion intent was never
+/// changed.
+fn is_target_fenced(command: &UnfenceSource, answers: &Answers) -> bool {
     match answers.get(&command.target) {
         Some(Ok(target)) => target.is_fenced() || command.target_server_uuid.is_none(),
         Some(Err(_)) | None => command.target_server_uuid.is_none(),
@@ -246,15 +253,15 @@ fn unfenced(command: &UnfenceSource, source: &ServerObservation, already_writabl
         source_server_uuid: source.server_uuid,
         already_writable,
         target: TargetRestored {
-            super_read_only: target_is_fenced(command, answers),
-            replicating: target_replicates(command, answers),
+            super_read_only: is_target_fenced(command, answers),
+            replicating: is_target_replicating(command, answers),
             detail: String::new(),
         },
     })
 }
 
-/// An end without a look at the target: what the record says of its channel stands.
-fn unseen(cause: UnfenceObstacle, detail: String) -> Fact {
+/// A failure reported without probing the target, so the record's view of its channel stays in effect.
+fn failed_without_probe(cause: UnfenceObstacle, detail: String) -> Fact {
     failed(cause, detail, true, Vec::new())
 }
 

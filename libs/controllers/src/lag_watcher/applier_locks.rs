@@ -7,10 +7,10 @@ use bloodraven_ports::{Clock, DatabaseError, DatabaseSession};
 use bloodraven_types::SiteName;
 use bloodraven_types::fact::NamedSession;
 
-/// The appliers that were seen to wait, and the sessions that were killed for them.
+/// Tracks blocked appliers and the sessions that were killed to unblock them.
 #[derive(Default)]
 pub(super) struct ApplierLocks {
-    /// Since when each site's applier waits, monotonic.
+    /// Monotonic time at which each site's applier was first seen blocked.
     waiting_since: BTreeMap<SiteName, Duration>,
     killed: Vec<NamedSession>,
 }
@@ -20,8 +20,8 @@ impl ApplierLocks {
         self.killed.clone()
     }
 
-    /// Kills the sessions that have blocked the applier for `grace`. They are readers, so nothing is lost. If only sessions are left that the
-    /// controllers' account may not kill, returns the message for the administrator.
+    /// Kills the sessions that have blocked the applier for `grace`. They are readers, so no data is lost. Returns a
+    /// message for the administrator if only sessions remain that the controllers' account may not kill.
     pub(super) async fn clear(
         &mut self,
         session: &mut impl DatabaseSession,
@@ -43,7 +43,7 @@ impl ApplierLocks {
         if let (Some(first), true) = (protected.first(), killed.is_empty()) {
             let kills: Vec<String> = protected.iter().map(|holder| format!("KILL {}", holder.id)).collect();
             return Ok(Some(format!(
-                "the applier of \"{site}\" is in the state {:?}, and the controllers' account may not kill session {} of {} (SYSTEM_USER); run there: {}",
+                "the applier of \"{site}\" is blocked in state {:?}, and the controllers' account may not kill session {} of {} (SYSTEM_USER); run on that site: {}",
                 blocked.state,
                 first.id,
                 first.user,

@@ -1,4 +1,4 @@
-//! Catching up: the target applies the fenced set while the source is watched, and holds nothing else at the end.
+//! Waits for the target to apply exactly the fenced set, while monitoring the source.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use bloodraven_types::{Reason, SiteName};
 
 use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
 
-/// The longest single wait in the server. Between two the source is looked at and the end is checked.
-const SLICE: Duration = Duration::from_secs(1);
-/// After a target that did not answer.
-const RETRY: Duration = Duration::from_millis(200);
+/// The longest single wait on the server. The source and the deadline are checked between waits.
+const MAX_WAIT_PER_POLL: Duration = Duration::from_secs(1);
+/// Delay before polling again after a server did not respond.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 struct CatchUp<'a, D: Database, S: GroupStore, C: Clock, B: Bus> {
     ctx: &'a StepContext<D, S, C>,
@@ -26,10 +26,10 @@ struct CatchUp<'a, D: Database, S: GroupStore, C: Clock, B: Bus> {
     target_loss: LossWindow,
 }
 
-/// Waits until the target holds exactly the fenced set (PF-LAG-01 to PF-LAG-03, PF-LOS-01, PF-LOS-02).
+/// Waits until the target has executed exactly the fenced set (PF-LAG-01 to PF-LAG-03, PF-LOS-01, PF-LOS-02).
 ///
 /// # Errors
-/// [`Refused`] when the record no longer asks for it.
+/// [`Refused`] if the record no longer requests the catch-up.
 pub async fn await_catch_up<D: Database, S: GroupStore, C: Clock, B: Bus>(
     ctx: &StepContext<D, S, C>,
     bus: &B,
@@ -40,11 +40,11 @@ pub async fn await_catch_up<D: Database, S: GroupStore, C: Clock, B: Bus>(
     let Ok(fenced) = command.gtid_set.parse::<GtidSet>() else {
         return Ok(failed(
             Reason::InvalidGTID,
-            format!("the fenced set cannot be parsed: {:?}", command.gtid_set),
+            format!("cannot parse the fenced GTID set: {:?}", command.gtid_set),
         ));
     };
     let group = ctx.store.get(&given.about.group).await.map_err(Refused::Gone)?;
-    bloodraven_failover::claim::check_live(&group, &given.about, None, ctx.clock.now())?;
+    bloodraven_failover::ownership::claim::check_live(&group, &given.about, None, ctx.clock.now())?;
     let address = |site: &SiteName| group.site(site).map(ServerAddress::administrative);
     let (Some(source), Some(target)) = (address(&command.source), address(&command.target)) else {
         return Ok(failed(
@@ -63,7 +63,7 @@ pub async fn await_catch_up<D: Database, S: GroupStore, C: Clock, B: Bus>(
         target_loss: LossWindow::default(),
     };
     loop {
-        if let Some(fact) = catch_up.look().await {
+        if let Some(fact) = catch_up.poll().await {
             return Ok(fact);
         }
         if cancel.is_set() {
@@ -73,49 +73,51 @@ pub async fn await_catch_up<D: Database, S: GroupStore, C: Clock, B: Bus>(
 }
 
 impl<D: Database, S: GroupStore, C: Clock, B: Bus> CatchUp<'_, D, S, C, B> {
-    /// One slice: wait in the target, judge its set, then look at the source.
-    async fn look(&mut self) -> Option<Fact> {
+    /// One iteration: waits on the target, checks its GTID set, then probes the source.
+    async fn poll(&mut self) -> Option<Fact> {
         let began = self.ctx.clock.monotonic();
-        let judged = self.on_target().await;
+        let judged = self.poll_target().await;
         match judged {
-            // A source that has fallen silent is waited for here, where its window runs: the gate would begin another one, and
-            // opens nothing without the source's answer (PF-LOS-01).
-            Ok(Some(Fact::CaughtUp(_))) if !self.source_loss.is_answering() && !self.is_late() => {
+            // Wait for an unresponsive source here, where its loss window is already running. The gate would start a
+            // new window, and cannot promote without a response from the source (PF-LOS-01).
+            Ok(Some(Fact::CaughtUp(_))) if !self.source_loss.is_answering() && !self.is_past_deadline() => {
                 self.target_loss.answered();
-                self.ctx.clock.sleep(RETRY).await;
+                self.ctx.clock.sleep(RETRY_INTERVAL).await;
             }
             Ok(Some(fact)) => return Some(fact),
             Ok(None) => self.target_loss.answered(),
             Err(error) => {
-                // A server that refuses to say which one it is and what it holds is no evidence either (PF-LAG-03).
+                // Any error counts as no response: a server that refuses to report its identity and GTID set provides
+                // no evidence either (PF-LAG-03).
                 if self.target_loss.silent(began, self.ctx.clock.monotonic()) {
                     return Some(failed(Reason::TargetLost, error.to_string()));
                 }
-                tracing::warn!(run = %self.given.about.run_id, %error, "the target does not answer while it catches up");
-                self.ctx.clock.sleep(RETRY).await;
+                tracing::warn!(run = %self.given.about.run_id, %error, "target not responding during catch-up");
+                self.ctx.clock.sleep(RETRY_INTERVAL).await;
             }
         }
-        if let Some(fact) = self.on_source().await {
+        if let Some(fact) = self.check_source_fence().await {
             return Some(fact);
         }
-        if !self.is_late() {
+        if !self.is_past_deadline() {
             return None;
         }
         let deadline = self.given.command.deadline;
         let detail = format!(
             "\"{}\" did not apply the fenced set by {deadline}{}",
             self.given.command.target,
-            self.stopped().await
+            self.describe_stopped_applier().await
         );
         Some(failed(Reason::LagTimeout, detail))
     }
 
-    fn is_late(&self) -> bool {
+    fn is_past_deadline(&self) -> bool {
         self.ctx.clock.now() >= self.given.command.deadline
     }
 
-    /// A target that applies nothing would have been waited for in vain: the detail says so (report B32).
-    async fn stopped(&self) -> String {
+    /// A suffix for the timeout message if the target is not applying at all, so that a longer wait would not have
+    /// helped (report B32).
+    async fn describe_stopped_applier(&self) -> String {
         let Ok(mut session) = self.ctx.sessions.checked(&self.target).await else {
             return String::new();
         };
@@ -128,7 +130,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> CatchUp<'_, D, S, C, B> {
             Some(channel) if !channel.sql_running => {
                 let error = channel.sql_error.as_ref().map(|error| format!(": {error}"));
                 format!(
-                    "; its applier does not run (ApplierStopped){}",
+                    "; its applier is not running (ApplierStopped){}",
                     error.unwrap_or_default()
                 )
             }
@@ -136,21 +138,21 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> CatchUp<'_, D, S, C, B> {
         }
     }
 
-    async fn on_target(&mut self) -> Result<Option<Fact>, DatabaseError> {
+    async fn poll_target(&mut self) -> Result<Option<Fact>, DatabaseError> {
         let left = self.given.command.deadline.since(self.ctx.clock.now());
         let mut session = self.ctx.sessions.checked(&self.target).await?;
-        let slice = left.min(SLICE).max(Duration::from_millis(1));
+        let slice = left.min(MAX_WAIT_PER_POLL).max(Duration::from_millis(1));
         let applied = session.wait_for_executed(&self.given.command.gtid_set, slice).await?;
         let (target_server_uuid, gtid_executed) = session.executed().await?;
         self.ctx.sessions.put(session);
         let Ok(executed) = gtid_executed.parse::<GtidSet>() else {
-            let detail = format!("the target's set cannot be parsed: {gtid_executed:?}");
+            let detail = format!("cannot parse the target's GTID set: {gtid_executed:?}");
             return Ok(Some(failed(Reason::InvalidGTID, detail)));
         };
         let extra = executed.subtract(&self.fenced);
         if !extra.is_empty() {
             let detail = format!(
-                "\"{}\" holds {} transactions outside the fenced set: {extra}",
+                "\"{}\" has {} transactions outside the fenced set: {extra}",
                 self.given.command.target,
                 extra.count()
             );
@@ -167,17 +169,18 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> CatchUp<'_, D, S, C, B> {
             missing_transactions: u64::try_from(missing).unwrap_or(u64::MAX),
         };
         if let Err(error) = self.bus.tell(&self.given.about, Fact::Lagging(lagging)).await {
-            tracing::debug!(%error, "progress was not told");
+            tracing::debug!(%error, "cannot report catch-up progress");
         }
         Ok(None)
     }
 
-    /// The fence must still be there: a source that is writable again, or silent for too long, ends the wait.
-    async fn on_source(&mut self) -> Option<Fact> {
+    /// Verifies that the fence is still in place. The wait fails if the source is writable again or unresponsive for
+    /// too long.
+    async fn check_source_fence(&mut self) -> Option<Fact> {
         let began = self.ctx.clock.monotonic();
         let mut session = match self.ctx.sessions.checked(&self.source).await {
             Ok(session) => session,
-            Err(error) => return self.source_silent(&error, began),
+            Err(error) => return self.handle_source_error(&error, began),
         };
         match session.observe().await {
             Ok(source) => {
@@ -190,15 +193,15 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> CatchUp<'_, D, S, C, B> {
                 let detail = if same {
                     "the source is no longer read-only"
                 } else {
-                    "the source is another server now"
+                    "the source's server_uuid changed"
                 };
                 Some(failed(Reason::SourceUnfenced, detail.to_owned()))
             }
-            Err(error) => self.source_silent(&error, began),
+            Err(error) => self.handle_source_error(&error, began),
         }
     }
 
-    fn source_silent(&mut self, error: &DatabaseError, began: Duration) -> Option<Fact> {
+    fn handle_source_error(&mut self, error: &DatabaseError, began: Duration) -> Option<Fact> {
         let over = self.source_loss.failed(error, began, self.ctx.clock.monotonic());
         over.then(|| failed(Reason::SourceLost, error.to_string()))
     }

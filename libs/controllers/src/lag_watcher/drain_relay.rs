@@ -1,9 +1,10 @@
-//! The relay log of an emergency's target: everything that it has received is applied before anything is reset.
+//! Drains the relay log of an emergency failover's target: everything it has received is applied before anything is
+//! reset.
 
 use std::time::Duration;
 
-use bloodraven_failover::detection::Look;
-use bloodraven_failover::gtids::applied_all;
+use bloodraven_failover::checks::gtids::applied_all;
+use bloodraven_failover::health::detection::Look;
 use bloodraven_failover::{durability, emergency};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerObservation};
@@ -15,18 +16,20 @@ use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused,
 use crate::common::{partial_transaction, probe, role};
 use crate::lag_watcher::applier_locks::ApplierLocks;
 
-/// The longest single wait in the server.
-const SLICE: Duration = Duration::from_secs(1);
-/// After a target that did not answer.
-const RETRY: Duration = Duration::from_millis(200);
-/// An applier that runs and applies nothing for this long is stuck.
-const STANDSTILL: Duration = Duration::from_secs(30);
-/// The same for what is fetched from another site although no client was promised it: the outage lasts meanwhile.
-const UNPROMISED: Duration = Duration::from_secs(2);
-/// An authority that takes longer to take is taken anew.
-const AUTHORITY: Duration = Duration::from_secs(10);
+/// The longest single wait on the server.
+const MAX_WAIT_PER_POLL: Duration = Duration::from_secs(1);
+/// Delay before retrying after the target did not respond.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// A running applier that makes no progress for this long is stuck.
+const APPLIER_STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The stall timeout while fetching from another site without semi-synchronous replication. No client was promised
+/// those transactions, and waiting extends the write outage.
+const ASYNC_FETCH_STALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit for one attempt to take the role lock.
+const ROLE_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long another candidate may take to respond while the target applies. It is most likely still down.
+/// How long another candidate may take to respond while the target applies its relay log. That candidate is most likely
+/// still down.
 const RIVAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Drain<'a, D: Database, S: GroupStore, C: Clock> {
@@ -35,33 +38,33 @@ struct Drain<'a, D: Database, S: GroupStore, C: Clock> {
     cancel: &'a CancelFlag,
     goal: GtidSet,
     loss: LossWindow,
-    /// Whether this process has started the applier: an error from then on is one that starting does not cure.
+    /// Whether this process has started the applier. Starting it again would not fix a later error.
     started: bool,
-    /// Whether this process has let the target replicate from the site that has the rest.
+    /// Whether this process has pointed the target at the supplier, the site that has the missing transactions.
     fetching: bool,
-    /// The group as it was read under the lock.
+    /// The group as read under the role lock.
     group: Option<Group>,
-    /// What was executed at the last progress, and when that was.
+    /// The executed GTID set at the last progress, and the time of that progress.
     progress: (GtidSet, Duration),
     /// When this drain began, monotonic.
     began: Duration,
     locks: ApplierLocks,
-    /// Whether the site that has the rest is known to have applied it. Only then can it send it.
+    /// Whether the supplier is known to have applied the missing transactions. It cannot send them before that.
     is_supplier_ready: bool,
 }
 
-/// Waits until the target has executed all that it had received. An applier that is stopped is started, one that delays is
-/// told not to, and one that fails again is refused with what would be lost.
+/// Waits until the target has executed everything it received. Starts a stopped applier and disables a replication
+/// delay. If the applier fails again, reports the transactions that would be lost.
 ///
 /// # Errors
-/// [`Refused`] when the record no longer asks for it.
+/// [`Refused`] if the record no longer requests the drain.
 pub async fn drain_relay<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     given: &GivenCommand<DrainRelay>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     let Ok(goal) = given.command.gtid_set.parse::<GtidSet>() else {
-        let detail = format!("the set cannot be parsed: {:?}", given.command.gtid_set);
+        let detail = format!("cannot parse the GTID set: {:?}", given.command.gtid_set);
         return Ok(not_drained(detail, &GtidSet::new()));
     };
     let mut drain = Drain {
@@ -79,7 +82,7 @@ pub async fn drain_relay<D: Database, S: GroupStore, C: Clock>(
         is_supplier_ready: false,
     };
     loop {
-        if let Some(fact) = drain.turn().await? {
+        if let Some(fact) = drain.attempt().await? {
             return Ok(fact);
         }
         if cancel.is_set() {
@@ -89,9 +92,9 @@ pub async fn drain_relay<D: Database, S: GroupStore, C: Clock>(
 }
 
 impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
-    async fn turn(&mut self) -> Result<Option<Fact>, Refused> {
+    async fn attempt(&mut self) -> Result<Option<Fact>, Refused> {
         let began = self.ctx.clock.monotonic();
-        let deadline = self.ctx.clock.now().after(AUTHORITY);
+        let deadline = self.ctx.clock.now().after(ROLE_LOCK_TIMEOUT);
         let target = &self.given.command.target;
         let taken = self
             .ctx
@@ -100,10 +103,10 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         let error = match taken {
             Ok(Authority { mut session, group }) => {
                 self.group = Some(group);
-                match self.on_target(&mut session).await {
+                match self.poll_target(&mut session).await {
                     Ok(fact) => {
                         self.loss.answered();
-                        self.ctx.give_back(session).await;
+                        self.ctx.release_role_lock(session).await;
                         return Ok(fact);
                     }
                     Err(error) => error,
@@ -118,26 +121,26 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
             Err(StepError::NotYet(_)) => return Ok(None),
             Err(StepError::Ended(fact)) => return Ok(Some(*fact)),
         };
-        Ok(self.silent(&error, began).await)
+        Ok(self.handle_target_error(&error, began).await)
     }
 
-    async fn silent(&mut self, error: &DatabaseError, began: Duration) -> Option<Fact> {
+    async fn handle_target_error(&mut self, error: &DatabaseError, began: Duration) -> Option<Fact> {
         if self.loss.failed(error, began, self.ctx.clock.monotonic()) {
             return Some(not_drained(error.to_string(), &GtidSet::new()));
         }
-        tracing::warn!(run = %self.given.about.run_id, %error, "the relay log is not applied yet; trying again");
-        self.ctx.clock.sleep(RETRY).await;
+        tracing::warn!(run = %self.given.about.run_id, %error, "relay log not applied yet; retrying");
+        self.ctx.clock.sleep(RETRY_INTERVAL).await;
         None
     }
 
-    async fn on_target(&mut self, session: &mut D::Session) -> Result<Option<Fact>, DatabaseError> {
+    async fn poll_target(&mut self, session: &mut D::Session) -> Result<Option<Fact>, DatabaseError> {
         let target = session.observe().await?;
         if target.server_uuid != self.given.command.target_server_uuid {
-            let detail = format!("the target is server {} now", target.server_uuid);
+            let detail = format!("the target's server_uuid changed to {}", target.server_uuid);
             return Ok(Some(not_drained(detail, &GtidSet::new())));
         }
         let Ok(executed) = target.gtid_executed.parse::<GtidSet>() else {
-            let detail = format!("the target's set cannot be parsed: {:?}", target.gtid_executed);
+            let detail = format!("cannot parse the target's GTID set: {:?}", target.gtid_executed);
             return Ok(Some(not_drained(detail, &GtidSet::new())));
         };
         if executed.contains(&self.goal) {
@@ -153,18 +156,21 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         if let Some(detail) = self.remove_obstacles(session, &missing).await? {
             return Ok(Some(not_drained(detail, &missing)));
         }
-        if let Some(detail) = self.hopeless(&target, &executed) {
+        if let Some(detail) = self.check_progress(&target, &executed) {
             return Ok(Some(not_drained(detail, &missing)));
         }
         let delays = target.channels.iter().any(|channel| channel.delay_seconds > 0);
         let stopped = target.channels.iter().any(|channel| !channel.sql_running);
         if (stopped || delays) && !self.started {
-            tracing::info!(run = %self.given.about.run_id, site = %self.given.command.target, delays, "the applier is started for what was received");
+            tracing::info!(run = %self.given.about.run_id, site = %self.given.command.target, delays, "starting the applier to apply the relay log");
             session.apply_relay_log(delays).await?;
             self.started = true;
             self.progress.1 = self.ctx.clock.monotonic();
         }
-        if session.wait_for_executed(&self.given.command.gtid_set, SLICE).await? {
+        if session
+            .wait_for_executed(&self.given.command.gtid_set, MAX_WAIT_PER_POLL)
+            .await?
+        {
             return Ok(None);
         }
         Ok(self.faster_candidate().await.map(|site| {
@@ -179,7 +185,8 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         }))
     }
 
-    /// Clears the way for the target's applier, and for that of the site which has the rest. Returns an obstacle that cannot be removed.
+    /// Unblocks the appliers of the target and the supplier. Returns a description of any obstacle that cannot be
+    /// removed.
     async fn remove_obstacles(
         &mut self,
         target: &mut D::Session,
@@ -198,7 +205,8 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         let Some(from) = self.given.command.from.as_ref().filter(|_| !self.is_supplier_ready) else {
             return Ok(None);
         };
-        // The supplier's failures are not the target's. If they last, the target makes no progress and the sites are surveyed again.
+        // A supplier's errors do not count against the target. If they persist, the target makes no progress and the
+        // sites are surveyed again.
         Ok(self
             .prepare_supplier(from, missing, grace)
             .await
@@ -208,8 +216,8 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
             }))
     }
 
-    /// A replica can send only what it has applied. One that has acknowledged transactions in its relay log is made to apply them, even
-    /// against its delay; the delay is restored when the site is re-pointed.
+    /// Makes the supplier apply the acknowledged transactions in its relay log, because a replica can only send
+    /// transactions that it has applied. A replication delay is overridden, and restored when the site is re-pointed.
     async fn prepare_supplier(
         &mut self,
         from: &SiteName,
@@ -230,26 +238,26 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         }
         if let Some(error) = seen.channels.iter().find_map(|channel| channel.sql_error.as_ref()) {
             return Ok(Some(format!(
-                "only \"{from}\" has them, and its applier fails: {error}"
+                "only \"{from}\" has the missing transactions, and its applier is failing: {error}"
             )));
         }
-        let deadline = self.ctx.clock.now().after(AUTHORITY);
+        let deadline = self.ctx.clock.now().after(ROLE_LOCK_TIMEOUT);
         let Authority { mut session, .. } = self
             .ctx
             .authority(from, &self.given.about, deadline, self.cancel)
             .await?;
         let delays = seen.channels.iter().any(|channel| channel.delay_seconds > 0);
         if delays || seen.channels.iter().any(|channel| !channel.sql_running) {
-            tracing::warn!(run = %self.given.about.run_id, site = %from, delays, "the applier is started for what was received");
+            tracing::warn!(run = %self.given.about.run_id, site = %from, delays, "starting the applier to apply the relay log");
             session.apply_relay_log(delays).await?;
         }
         let obstacle = self.locks.clear(&mut session, &self.ctx.clock, grace).await?;
-        self.ctx.give_back(session).await;
+        self.ctx.release_role_lock(session).await;
         Ok(obstacle)
     }
 
-    /// A candidate that is worth another survey, since it could be promoted without waiting for the target: typically the former primary, back
-    /// after a crash.
+    /// Finds a candidate that could be promoted without waiting for the target, and so justifies another survey. This
+    /// is typically the former primary, back after a crash.
     async fn faster_candidate(&self) -> Option<SiteName> {
         let group = self.group.as_ref()?;
         let waited = self.ctx.clock.monotonic().saturating_sub(self.began);
@@ -268,8 +276,8 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         futures::future::join_all(probes).await.into_iter().flatten().next()
     }
 
-    /// Lets the target replicate from the site that has what it lacks, once it has applied all that it has received itself: a
-    /// change of the source throws that away. Whether it was done now.
+    /// Points the target at the supplier, once the target has applied its own relay log: changing the source discards
+    /// the relay log. Returns whether this call changed the source.
     async fn fetch(&mut self, session: &mut D::Session, target: &ServerObservation) -> Result<bool, DatabaseError> {
         let Some(from) = &self.given.command.from else {
             return Ok(false);
@@ -282,13 +290,14 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         };
         let source = partial_transaction::source(&source);
         role::stop_for_emergency(session, &self.ctx.clock, async { vec![source.clone()] }).await?;
-        // What came in until then is the target's alone, perhaps, and another source would cost it that.
+        // Transactions received before the stop may exist only on the target, and changing the source would discard
+        // them.
         let stopped = session.observe().await?;
         if !applied_all(&stopped) {
             session.start_replica().await?;
             return Ok(false);
         }
-        tracing::info!(run = %self.given.about.run_id, site = %self.given.command.target, %from, "the target gets from another site what only that has of the lost primary");
+        tracing::info!(run = %self.given.about.run_id, site = %self.given.command.target, %from, "fetching the lost primary's missing transactions from another site");
         session.change_source(&source).await?;
         session.start_replica().await?;
         self.fetching = true;
@@ -297,29 +306,29 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         Ok(true)
     }
 
-    /// Why waiting longer helps nothing.
-    fn hopeless(&mut self, target: &ServerObservation, executed: &GtidSet) -> Option<String> {
+    /// Records the applier's progress. Returns the reason if waiting longer cannot help.
+    fn check_progress(&mut self, target: &ServerObservation, executed: &GtidSet) -> Option<String> {
         let now = self.ctx.clock.monotonic();
         if self.progress.0 != *executed {
             self.progress = (executed.clone(), now);
         }
         if target.channels.is_empty() {
-            return Some("it has no replication channel any more".to_owned());
+            return Some("it no longer has a replication channel".to_owned());
         }
         let error = target.channels.iter().find_map(|channel| channel.sql_error.clone());
         if let Some(error) = error.filter(|_| self.started) {
-            return Some(format!("its applier fails: {error}"));
+            return Some(format!("its applier is failing: {error}"));
         }
-        let patience = self.patience();
-        (now.saturating_sub(self.progress.1) >= patience)
-            .then(|| format!("its applier has applied nothing for {patience:?}"))
+        let stall_timeout = self.stall_timeout();
+        (now.saturating_sub(self.progress.1) >= stall_timeout)
+            .then(|| format!("its applier has made no progress for {stall_timeout:?}"))
     }
 
-    fn patience(&self) -> Duration {
+    fn stall_timeout(&self) -> Duration {
         let group = self.group.as_ref().filter(|_| self.fetching);
         match group.map(|group| durability::wait_count(&group.spec)) {
-            Some(None) => UNPROMISED,
-            Some(Some(_)) | None => STANDSTILL,
+            Some(None) => ASYNC_FETCH_STALL_TIMEOUT,
+            Some(Some(_)) | None => APPLIER_STALL_TIMEOUT,
         }
     }
 }

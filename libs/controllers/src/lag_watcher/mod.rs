@@ -1,4 +1,4 @@
-//! The lag watcher: waits until a target has applied everything that it must have.
+//! The lag watcher: waits until a target has applied all required transactions.
 
 mod applier_locks;
 pub mod catch_up;
@@ -10,11 +10,11 @@ use bloodraven_types::{Command, Fact, GroupKey};
 use crate::common::commands::Work;
 use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext};
 
-/// What the lag watcher does with its commands.
+/// Executes the lag watcher's commands.
 pub struct LagWatcher<D: Database, S: GroupStore, C: Clock, B: Bus> {
-    /// The servers, the group and the time.
+    /// Database sessions, the group store and the clock.
     pub ctx: StepContext<D, S, C>,
-    /// Tells how far the target is behind while it is waited for.
+    /// Reports the target's lag during the wait.
     pub bus: B,
 }
 

@@ -1,4 +1,5 @@
-//! The promoter: opens a target for writes, in a planned run and in an emergency, and makes a replica of it again when a run goes back.
+//! The promoter: makes a target writable in a planned or emergency failover, and turns it back into a replica on
+//! rollback.
 
 pub mod promote;
 mod promote_candidate;
@@ -14,7 +15,7 @@ use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext
 use crate::promoter::table_locks::ReplicaReaders;
 use crate::topology_manager::converge;
 
-/// What the promoter does with its commands.
+/// Executes the promoter's commands.
 pub struct Promoter<D: Database, S: GroupStore, C: Clock> {
     ctx: StepContext<D, S, C>,
     readers: ReplicaReaders,
@@ -47,10 +48,10 @@ impl<D: Database, S: GroupStore, C: Clock> Work for Promoter<D, S, C> {
         }
     }
 
-    /// The replicas are still at the old primary.
+    /// Re-points the replicas, which still replicate from the old primary after a promotion.
     async fn afterwards(&self, about: &RunRef, fact: &Fact) {
         if fact.is_promotion() {
-            converge::bring_followers(&self.ctx, about).await;
+            converge::repoint_replicas(&self.ctx, about).await;
         }
     }
 

@@ -1,10 +1,11 @@
-//! Promotion: what an earlier attempt reached, detach, gate, open, confirm. The only place that opens a target.
+//! Promotes the target of a planned failover: determines how far an earlier attempt got, detaches the target, checks
+//! the gate, makes the target writable and confirms the result. No other code makes a run's target writable.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bloodraven_failover::claim::NotLive;
-use bloodraven_failover::judge::{self, Answers, Bound, GateRefusal, TargetState};
+use bloodraven_failover::checks::judge::{self, Answers, Bound, GateRefusal, TargetState};
+use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerObservation};
 use bloodraven_types::command::PromoteTarget;
@@ -15,18 +16,20 @@ use crate::common::authority::{Authority, StepError};
 use crate::common::lease;
 use crate::common::probe;
 use crate::common::role;
-use crate::common::step_context::{CLAIM_HOLDS_FOR, CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
+use crate::common::step_context::{CLAIM_READ_MAX_AGE, CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
 
-/// Before an attempt that failed with a reachable target is repeated.
-const RETRY: Duration = Duration::from_millis(200);
-/// How long a peer may be silent at the gate before the run goes back: one repeat of a probe, not a loss window.
-const PEER_PATIENCE: Duration = Duration::from_secs(2);
+/// Delay before retrying an attempt that failed while the target was reachable.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a peer may be unresponsive at the gate before the run rolls back: enough for one more probe, not a full
+/// loss window.
+const PEER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a last look may take, past the deadline.
-const LAST_LOOK: Duration = Duration::from_secs(2);
+/// How long the final check of the target may take after the deadline.
+const FINAL_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long the other sites may take to answer once the target is open: clients wait for its publication meanwhile.
-const CONFIRM_PATIENCE: Duration = Duration::from_millis(500);
+/// How long the other sites may take to respond once the target is writable. Clients are waiting for its publication in
+/// the meantime.
+const CONFIRM_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
     ctx: &'a StepContext<D, S, C>,
@@ -36,17 +39,17 @@ struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
     target_loss: LossWindow,
     source_loss: LossWindow,
     peer_silent_since: Option<Duration>,
-    /// How far this process, or an earlier one, may have changed the target. An earlier process may have sent anything
-    /// until a look under the lock shows how far it got (PF-PRO-06).
+    /// How far this process or an earlier one may have changed the target. An earlier process is assumed to have sent
+    /// everything until a check under the role lock shows how far it got (PF-PRO-06).
     reached: PromotionReach,
-    /// Whether this process has sent the write.
+    /// Whether this process has sent the statement that makes the target writable.
     sent: bool,
 }
 
 /// Promotes the target (PF-PRO-01 to PF-PRO-09).
 ///
 /// # Errors
-/// [`Refused`] when the record no longer asks for it.
+/// [`Refused`] if the record no longer requests the promotion.
 pub async fn promote<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     given: &GivenCommand<PromoteTarget>,
@@ -58,7 +61,7 @@ pub async fn promote<D: Database, S: GroupStore, C: Clock>(
         PromotionReach::MayBeWritable
     };
     let Ok(fenced) = given.command.gtid_set.parse::<GtidSet>() else {
-        let detail = format!("the fenced set cannot be parsed: {:?}", given.command.gtid_set);
+        let detail = format!("cannot parse the fenced GTID set: {:?}", given.command.gtid_set);
         return Ok(failed(Reason::InvalidGTID, detail, reached, Vec::new()));
     };
     let mut promotion = Promotion {
@@ -89,18 +92,21 @@ pub async fn promote<D: Database, S: GroupStore, C: Clock>(
                 let detail = format!("site \"{}\" is not in spec.sites", given.command.target);
                 return Ok(promotion.failed(Reason::UnknownSite, detail));
             }
-            // The deadline may pass in the middle of an attempt: what kept the earlier ones from ending well is still to be told.
+            // The deadline may pass during an attempt. Report the error of the previous attempt, which explains the
+            // delay.
             Err(StepError::Refused(Refused::NotLive(passed @ NotLive::DeadlinePassed { .. }))) => {
-                return promotion.out_of_time(last.unwrap_or_else(|| passed.to_string())).await;
+                return promotion
+                    .handle_timeout(last.unwrap_or_else(|| passed.to_string()))
+                    .await;
             }
             Err(StepError::Refused(refused)) => return Err(refused),
         };
-        tracing::warn!(run = %given.about.run_id, detail, "the promotion is not through yet; trying again");
-        if ctx.clock.now().after(RETRY) >= given.command.deadline {
-            return promotion.out_of_time(detail).await;
+        tracing::warn!(run = %given.about.run_id, detail, "promotion not complete yet; retrying");
+        if ctx.clock.now().after(RETRY_INTERVAL) >= given.command.deadline {
+            return promotion.handle_timeout(detail).await;
         }
         last = Some(detail);
-        ctx.pause(RETRY, cancel).await?;
+        ctx.pause(RETRY_INTERVAL, cancel).await?;
     }
 }
 
@@ -112,39 +118,44 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
             .authority(&command.target, &self.given.about, command.deadline, self.cancel);
         let Authority { mut session, group } = taken.await?;
         let outcome = self.detach_and_open(&mut session, &group).await;
-        self.ctx.give_back_after(session, outcome).await
+        self.ctx.release_role_lock_after(session, outcome).await
     }
 
     async fn detach_and_open(&mut self, session: &mut D::Session, group: &Group) -> Result<Fact, StepError> {
         let mut target = session.observe().await?;
         self.target_loss.answered();
         match judge::target_state(&target, self.bound()) {
-            TargetState::Changed { reason, detail } => return self.changed(group, reason, detail).await,
-            TargetState::Unexplained { detail } => return Ok(self.unexplained(detail)),
+            TargetState::Changed { reason, detail } => return self.handle_changed_target(group, reason, detail).await,
+            TargetState::Unexplained { detail } => return Ok(self.unexplained_writable(detail)),
             TargetState::Opened => self.reached = PromotionReach::Writable,
             TargetState::Detached | TargetState::Replica => self.reached = PromotionReach::NothingWritten,
         }
-        if let Err(shut) = judge::promotable(group, &self.given.command.target) {
-            return Ok(self.shut(shut));
+        if let Err(refusal) = judge::promotable(group, &self.given.command.target) {
+            return Ok(self.gate_failure(refusal));
         }
         if !target.channels.is_empty() {
             target = self.detach(session).await?;
             if target.is_writable() {
-                // The target was a read-only replica at the look before its channel went, and this run has not opened it. From now on what
-                // it holds could not be told from what a promotion of ours would have left.
+                // The target was a read-only replica before its channel was removed, and this run has not made it
+                // writable. Stop now: later, its state would be indistinguishable from the result of our own promotion.
                 let site = &self.given.command.target;
-                return Ok(self.unexplained(format!(
-                    "another program or an administrator opened \"{site}\" for writes before it was promoted"
+                return Ok(self.unexplained_writable(format!(
+                    "another process or an administrator made \"{site}\" writable before it was promoted"
                 )));
             }
         }
         self.gate_and_open(session, group, &target).await
     }
 
-    /// The target is not what the intent recorded. A process that has not seen it before may find a server in place of one that an earlier
-    /// process had opened: whatever only that one held was written after the fence, so the run goes back while the source still has all of
-    /// the fenced set under its fence and no other site takes writes (PF-PRO-10).
-    async fn changed(&mut self, group: &Group, reason: Reason, detail: String) -> Result<Fact, StepError> {
+    /// Handles a target that differs from the recorded intent. A restarted promoter may find a replacement for a server
+    /// that its predecessor made writable. Any data that only that server had was written after the fence, so the run
+    /// rolls back if the source is still fenced, has the whole fenced set, and no other site is writable (PF-PRO-10).
+    async fn handle_changed_target(
+        &mut self,
+        group: &Group,
+        reason: Reason,
+        detail: String,
+    ) -> Result<Fact, StepError> {
         let command = &self.given.command;
         if self.reached == PromotionReach::MayBeWritable && !self.sent && reason == Reason::TargetChanged {
             let answers = probe::sites(self.ctx, group, &[&command.target]).await;
@@ -162,27 +173,27 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
                 return Ok(self.failed(reason, detail));
             }
             let silent = !peers.unreadable.is_empty() || answers.get(&command.source).is_none_or(Result::is_err);
-            if silent && !self.source_silent() {
+            if silent && !self.record_source_timeout() {
                 return Err(StepError::NotYet(detail));
             }
         }
         Ok(self.failed(reason, detail))
     }
 
-    /// The target takes writes, and nothing says who has opened it.
-    fn unexplained(&self, detail: String) -> Fact {
+    /// The failure for a target that is writable for an unknown reason.
+    fn unexplained_writable(&self, detail: String) -> Fact {
         let ambiguous = vec![self.given.command.target.clone()];
         failed(Reason::ExecuteFailed, detail, PromotionReach::Writable, ambiguous)
     }
 
-    /// Stops and forgets the channel: from here on nothing reaches the target but what the gate lets through.
+    /// Stops and removes the replication channel, so that the target changes only through writes that the gate allows.
     async fn detach(&self, session: &mut D::Session) -> Result<ServerObservation, DatabaseError> {
         session.stop_replica().await?;
         session.reset_replica_all().await?;
         session.observe().await
     }
 
-    /// The gate is read in one go with the claim, all in parallel, and the write follows it at once (PF-PRO-02).
+    /// Reads the gate's evidence and the claim in parallel, then makes the target writable immediately (PF-PRO-02).
     async fn gate_and_open(
         &mut self,
         session: &mut D::Session,
@@ -193,12 +204,12 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         let claimed = self.ctx.claimed(&self.given.about, command.deadline, self.cancel);
         let except = [&command.target];
         let probed = probe::sites(self.ctx, known, &except);
-        // A site that was added since `known` was read has no answer here, so the gate takes it for unreadable.
+        // A site added since `known` was read is not probed here, so the gate treats it as unreadable.
         let began = self.ctx.clock.monotonic();
         let lease = lease::known(&self.ctx.store, known);
         let (group, answers, lease) = futures::join!(claimed, probed, lease);
         let mut group = group?;
-        if self.ctx.clock.monotonic().saturating_sub(began) > CLAIM_HOLDS_FOR {
+        if self.ctx.clock.monotonic().saturating_sub(began) > CLAIM_READ_MAX_AGE {
             group = self
                 .ctx
                 .claimed(&self.given.about, command.deadline, self.cancel)
@@ -211,7 +222,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         let gate = |answers: &Answers| judge::gate(&group, (&command.source, &command.target), bound, target, answers);
         let peers = match gate(&answers) {
             Ok(peers) => peers,
-            Err(shut) => return self.refused_by_gate(shut),
+            Err(refusal) => return self.handle_gate_refusal(refusal),
         };
         self.source_loss.answered();
         self.peer_silent_since = None;
@@ -220,17 +231,17 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
             let ports = (&self.ctx.store, &self.ctx.clock);
             let lease_given = lease::give(ports, &group, lease, &holder).await;
             let window = lease_given.map_err(StepError::NotYet)?;
-            if let Some(answers) = probe::refreshed(self.ctx, &group, &except, began).await
-                && let Err(shut) = gate(&answers)
+            if let Some(answers) = probe::refresh_if_stale(self.ctx, &group, &except, began).await
+                && let Err(refusal) = gate(&answers)
             {
-                return self.refused_by_gate(shut);
+                return self.handle_gate_refusal(refusal);
             }
             window.check(&self.ctx.clock).map_err(StepError::NotYet)?;
             let before = std::mem::replace(&mut self.reached, PromotionReach::MayBeWritable);
             self.sent = true;
             if let Err(error) = role::open_for_writes(session, &group.spec).await {
                 if !error.may_have_happened() && !error.is_no_answer() {
-                    // A refusal changes nothing, also not that an earlier process had opened it.
+                    // A refused statement changes nothing. An earlier process may still have made the target writable.
                     self.reached = before;
                 }
                 return Err(error.into());
@@ -239,8 +250,8 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         self.confirm(session, &group, peers.silent_readers).await
     }
 
-    /// Read back on the same session, the same server that takes writes; and every other site once more, since one that was opened
-    /// after the gate had seen it read-only is a second writer (PF-PRO-11).
+    /// Confirms on the same session that the same server is writable. Also probes every other site again: a site that
+    /// became writable after the gate saw it read-only is a second writer (PF-PRO-11).
     async fn confirm(
         &mut self,
         session: &mut D::Session,
@@ -251,7 +262,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         let except = [&command.target];
         let (opened, answers) = futures::join!(
             session.observe(),
-            probe::sites_within(self.ctx, group, &except, CONFIRM_PATIENCE)
+            probe::sites_within(self.ctx, group, &except, CONFIRM_PROBE_TIMEOUT)
         );
         let opened = opened?;
         match judge::target_state(&opened, self.bound()) {
@@ -267,44 +278,46 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
                             unreachable_peers: unreachable_peers.into_iter().collect(),
                         }))
                     }
-                    Err(shut) => {
+                    Err(refusal) => {
                         self.reached = PromotionReach::Writable;
-                        Ok(self.shut(shut))
+                        Ok(self.gate_failure(refusal))
                     }
                 }
             }
             TargetState::Opened | TargetState::Detached | TargetState::Replica => {
                 self.reached = PromotionReach::MayBeWritable;
-                let detail = "the target does not read writable right after it was opened";
+                let detail = "the target is not writable immediately after its promotion";
                 Err(StepError::NotYet(detail.to_owned()))
             }
             TargetState::Changed { reason, detail } => {
                 Ok(failed(reason, detail, PromotionReach::MayBeWritable, Vec::new()))
             }
-            TargetState::Unexplained { detail } => Ok(self.unexplained(detail)),
+            TargetState::Unexplained { detail } => Ok(self.unexplained_writable(detail)),
         }
     }
 
-    /// A silent source has its loss window, a silent peer a moment; everything else is final (PF-PRO-03, PF-PRO-04).
-    fn refused_by_gate(&mut self, shut: GateRefusal) -> Result<Fact, StepError> {
-        if !shut.transient || self.reached != PromotionReach::NothingWritten {
-            return Ok(self.shut(shut));
+    /// Retries an unresponsive source for its loss window, and an unresponsive peer briefly. Every other refusal is
+    /// final (PF-PRO-03, PF-PRO-04).
+    fn handle_gate_refusal(&mut self, refusal: GateRefusal) -> Result<Fact, StepError> {
+        if !refusal.transient || self.reached != PromotionReach::NothingWritten {
+            return Ok(self.gate_failure(refusal));
         }
         let now = self.ctx.clock.monotonic();
-        let over = if shut.reason == Reason::SourceLost {
-            self.source_silent()
+        let over = if refusal.reason == Reason::SourceLost {
+            self.record_source_timeout()
         } else {
-            now.saturating_sub(*self.peer_silent_since.get_or_insert(now)) >= PEER_PATIENCE
+            now.saturating_sub(*self.peer_silent_since.get_or_insert(now)) >= PEER_RESPONSE_TIMEOUT
         };
         if over {
-            Ok(self.shut(shut))
+            Ok(self.gate_failure(refusal))
         } else {
-            Err(StepError::NotYet(shut.detail))
+            Err(StepError::NotYet(refusal.detail))
         }
     }
 
-    /// The source did not answer a look, which is bounded itself. Whether its loss window is over.
-    fn source_silent(&mut self) -> bool {
+    /// Records that a probe of the source, which has its own timeout, got no response. Returns whether the loss window
+    /// has expired.
+    fn record_source_timeout(&mut self) -> bool {
         let now = self.ctx.clock.monotonic();
         self.source_loss.silent(now, now)
     }
@@ -313,22 +326,22 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         failed(reason, detail, self.reached, Vec::new())
     }
 
-    fn shut(&self, shut: GateRefusal) -> Fact {
-        let reason = shut.reason_when(self.reached != PromotionReach::NothingWritten);
-        failed(reason, shut.detail, self.reached, shut.ambiguous_sites)
+    fn gate_failure(&self, refusal: GateRefusal) -> Fact {
+        let reason = refusal.reason_when(self.reached != PromotionReach::NothingWritten);
+        failed(reason, refusal.detail, self.reached, refusal.ambiguous_sites)
     }
 
-    /// A write that was sent may have been taken, also while this process stood still past its deadline: one more look says so,
-    /// before the run ends without knowing what it has done. A target that is still a replica, or reads read-only with nothing but
-    /// the fenced set, was not written to, whichever process has tried (PF-PRO-07).
-    async fn out_of_time(&mut self, detail: String) -> Result<Fact, Refused> {
+    /// Checks the target once more after the deadline, so that the run does not end with an unknown outcome: a
+    /// statement that was sent may have taken effect, even if this process was frozen past its deadline. A target that
+    /// is still a replica, or is read-only with exactly the fenced set, was not written to by any process (PF-PRO-07).
+    async fn handle_timeout(&mut self, detail: String) -> Result<Fact, Refused> {
         if self.reached != PromotionReach::NothingWritten {
-            let until = self.ctx.clock.now().after(LAST_LOOK);
+            let until = self.ctx.clock.now().after(FINAL_CHECK_TIMEOUT);
             let (target, about) = (&self.given.command.target, &self.given.about);
             match self.ctx.authority(target, about, until, self.cancel).await {
                 Ok(Authority { mut session, group }) => {
-                    let looked = self.last_look(&mut session, &group).await;
-                    match self.ctx.give_back_after(session, looked).await {
+                    let checked = self.check_final_state(&mut session, &group).await;
+                    match self.ctx.release_role_lock_after(session, checked).await {
                         Ok(fact) => return Ok(fact),
                         Err(StepError::Ended(fact)) => return Ok(*fact),
                         Err(StepError::Refused(refused)) => return Err(refused),
@@ -346,12 +359,13 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         Ok(self.failed(reason, detail))
     }
 
-    /// What the target shows under the lock, which no earlier session's statement outlives.
-    async fn last_look(&mut self, session: &mut D::Session, group: &Group) -> Result<Fact, StepError> {
+    /// Reads the target's state under the role lock, which guarantees that no statement of an earlier session is still
+    /// running.
+    async fn check_final_state(&mut self, session: &mut D::Session, group: &Group) -> Result<Fact, StepError> {
         match judge::target_state(&session.observe().await?, self.bound()) {
             TargetState::Replica | TargetState::Detached => {
                 self.reached = PromotionReach::NothingWritten;
-                Err(StepError::NotYet("the target was not opened".to_owned()))
+                Err(StepError::NotYet("the target was not made writable".to_owned()))
             }
             TargetState::Opened | TargetState::Changed { .. } | TargetState::Unexplained { .. } => {
                 self.confirm(session, group, Vec::new()).await

@@ -1,39 +1,43 @@
-//! The promotion of an emergency: detach, gate, lease, open, confirm.
+//! Promotes the target of an emergency failover: detaches it, checks the gate, grants the lease, makes it writable and
+//! confirms the result.
 //!
-//! The old primary may be silent here, since the record proves that it has stopped. A site that does answer must not take writes, and must
-//! not turn out to have more than the survey knew.
+//! The old primary may be unreachable here, because the record proves that it has stopped writing. Any site that
+//! responds must be read-only, and must not have more transactions than the survey found.
 
 use std::time::Duration;
 
-use bloodraven_failover::detection::Look;
-use bloodraven_failover::gtids::{executed_or_received, received};
-use bloodraven_failover::judge::Answers;
+use bloodraven_failover::checks::gtids::{executed_or_received, received};
+use bloodraven_failover::checks::judge::Answers;
+use bloodraven_failover::health::detection::Look;
 
-use bloodraven_failover::{durability, emergency, fitness, judge, reclone};
+use bloodraven_failover::checks::judge;
+use bloodraven_failover::repair::reclone;
+use bloodraven_failover::{durability, emergency, fitness};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, LeaseError, ServerObservation};
 use bloodraven_types::emergency::{CandidateNotPromoted, CandidatePromoted, CandidateStatus, PromoteCandidate};
+use bloodraven_types::enums::EmergencyWaitReason;
 use bloodraven_types::fitness::SiteJob;
-use bloodraven_types::words::EmergencyWaitReason;
 use bloodraven_types::{Fact, Group, HolderIdentity, LeaseState, SiteName, SiteRole};
 
 use crate::common::authority::{Authority, StepError};
 use crate::common::lease::{self, OpeningWindow};
 use crate::common::probe;
 use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
-use crate::common::stop_receiver::STOPPED;
+use crate::common::stop_receiver::OPTIONAL_PROBE_TIMEOUT;
 use crate::common::{partial_transaction, role};
 use crate::promoter::receivers;
 use crate::promoter::table_locks::ReplicaReaders;
 
-/// Before an attempt is repeated.
-const RETRY: Duration = Duration::from_millis(200);
-/// An authority that takes longer to take is taken anew.
-const AUTHORITY: Duration = Duration::from_secs(10);
-/// How long the API server may leave the lease ungranted before the reason is told.
-const LEASE_PATIENCE: Duration = Duration::from_secs(5);
-/// How long a target may be silent that has certainly not been opened: nothing is at stake there, and another site may be as good.
-const UNOPENED_PATIENCE: Duration = Duration::from_secs(3);
+/// Delay between attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// Time limit for one attempt to take the role lock.
+const ROLE_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long granting the lease may fail before the error is reported.
+const LEASE_GRANT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a target that is certainly still read-only may be unresponsive. Giving up on it is safe, and another site
+/// may be just as good.
+const READ_ONLY_TARGET_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
     ctx: &'a StepContext<D, S, C>,
@@ -44,14 +48,14 @@ struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
     left_behind: GtidSet,
     loss: LossWindow,
     lease_refused_since: Option<Duration>,
-    /// Whether `super_read_only=OFF` may have reached the target, by this process or an earlier one.
+    /// Whether this process or an earlier one may have set `super_read_only=OFF` on the target.
     may_be_writable: bool,
 }
 
-/// Promotes the target of an emergency (PF-TOP-01, X-LEASE-01).
+/// Promotes the target of an emergency failover (PF-TOP-01, X-LEASE-01).
 ///
 /// # Errors
-/// [`Refused`] when the record no longer asks for it.
+/// [`Refused`] if the record no longer requests the promotion.
 pub(super) async fn promote_candidate<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     readers: &ReplicaReaders,
@@ -59,7 +63,7 @@ pub(super) async fn promote_candidate<D: Database, S: GroupStore, C: Clock>(
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     let (Ok(goal), Ok(left_behind)) = (given.command.gtid_set.parse(), given.command.left_behind.parse()) else {
-        let detail = "the record's sets cannot be parsed".to_owned();
+        let detail = "cannot parse the GTID sets in the emergency failover's record".to_owned();
         return Ok(not_promoted(
             EmergencyWaitReason::InvalidGTID,
             detail,
@@ -84,29 +88,29 @@ pub(super) async fn promote_candidate<D: Database, S: GroupStore, C: Clock>(
             Err(StepError::Ended(fact)) => return Ok(*fact),
             Err(StepError::Refused(refused)) => return Err(refused),
             Err(StepError::SiteGone) => {
-                return Ok(promotion.told(EmergencyWaitReason::TargetChanged, "the site is not in spec.sites"));
+                return Ok(promotion.failed(EmergencyWaitReason::TargetChanged, "the site is not in spec.sites"));
             }
             Err(StepError::NotYet(detail)) => detail,
             Err(StepError::Server(error)) => {
                 if promotion.is_target_lost(&error, began) {
-                    return Ok(promotion.told(EmergencyWaitReason::TargetUnreachable, error.to_string()));
+                    return Ok(promotion.failed(EmergencyWaitReason::TargetUnreachable, error.to_string()));
                 }
                 error.to_string()
             }
         };
-        tracing::warn!(run = %given.about.run_id, detail, "the emergency's promotion is not through yet; trying again");
-        ctx.pause(RETRY, cancel).await?;
+        tracing::warn!(run = %given.about.run_id, detail, "emergency promotion not complete yet; retrying");
+        ctx.pause(RETRY_INTERVAL, cancel).await?;
     }
 }
 
 impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
     async fn attempt(&mut self) -> Result<Fact, StepError> {
-        let deadline = self.ctx.clock.now().after(AUTHORITY);
+        let deadline = self.ctx.clock.now().after(ROLE_LOCK_TIMEOUT);
         let (target, about) = (&self.given.command.target, &self.given.about);
         let taken = self.ctx.authority(target, about, deadline, self.cancel).await?;
         let Authority { mut session, group } = taken;
         let outcome = self.detach_and_open(&mut session, &group).await;
-        self.ctx.give_back_after(session, outcome).await
+        self.ctx.release_role_lock_after(session, outcome).await
     }
 
     fn is_target_lost(&mut self, error: &DatabaseError, began: Duration) -> bool {
@@ -116,17 +120,17 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         } else {
             self.loss.failed(error, began, now)
         };
-        lost || !self.may_be_writable && self.loss.silence(now) >= UNOPENED_PATIENCE
+        lost || !self.may_be_writable && self.loss.silence(now) >= READ_ONLY_TARGET_TIMEOUT
     }
 
     async fn detach_and_open(&mut self, session: &mut D::Session, group: &Group) -> Result<Fact, StepError> {
         let mut target = session.observe().await?;
         self.loss.answered();
-        self.check_fit(&target)?;
-        if let Err(shut) = judge::promotable(group, &self.given.command.target) {
-            return Ok(self.told(EmergencyWaitReason::TargetChanged, shut.detail));
+        self.check_target_unchanged(&target)?;
+        if let Err(refusal) = judge::promotable(group, &self.given.command.target) {
+            return Ok(self.failed(EmergencyWaitReason::TargetChanged, refusal.detail));
         }
-        // One that is open was opened by an earlier attempt; the lease was given to it before.
+        // A writable target is the result of an earlier attempt, which granted it the lease first.
         self.may_be_writable = target.is_writable();
         if !self.may_be_writable {
             self.start_guard(session, group).await?;
@@ -145,11 +149,11 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
             match detached? {
                 Detached::Detached(detached) => target = *detached,
                 Detached::Unapplied(set) => {
-                    let detail = format!("the target has received {set} since and has not applied it");
-                    return Ok(self.told(EmergencyWaitReason::TargetChanged, detail));
+                    let detail = format!("the target received {set} after the survey and has not applied it");
+                    return Ok(self.failed(EmergencyWaitReason::TargetChanged, detail));
                 }
             }
-            self.check_fit(&target)?;
+            self.check_target_unchanged(&target)?;
         }
         self.gate_and_open(session, &target).await
     }
@@ -162,40 +166,47 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         }
         let guard = session.guard().await?;
         if !guard.event_enabled {
-            return Err(changed("the guard's event is not ENABLED on the target".to_owned()));
+            return Err(target_changed(
+                "the guard's event is not ENABLED on the target".to_owned(),
+            ));
         }
         if guard.scheduler_on {
             return Ok(());
         }
         tracing::warn!(group = %group.key, site = %self.given.command.target, "starting the event scheduler, which the guard needs");
         match session.start_event_scheduler().await {
-            Err(error @ DatabaseError::Refused { .. }) => Err(changed(format!("the guard cannot be started: {error}"))),
+            Err(error @ DatabaseError::Refused { .. }) => {
+                Err(target_changed(format!("the guard cannot be started: {error}")))
+            }
             started => Ok(started?),
         }
     }
 
-    /// Whether the target is what the survey saw.
-    fn check_fit(&self, target: &ServerObservation) -> Result<(), StepError> {
+    /// Verifies that the target is the server that the survey saw, and has the required transactions.
+    fn check_target_unchanged(&self, target: &ServerObservation) -> Result<(), StepError> {
         let expected = self.given.command.target_server_uuid;
         if target.server_uuid != expected {
-            let detail = format!("the target is server {}, not {expected}", target.server_uuid);
-            return Err(changed(detail));
+            let detail = format!(
+                "the target's server_uuid is {}, expected {expected}",
+                target.server_uuid
+            );
+            return Err(target_changed(detail));
         }
         match target.gtid_executed.parse::<GtidSet>() {
             Ok(executed) if executed.contains(&self.goal) => Ok(()),
             Ok(executed) => {
                 let missing = self.goal.subtract(&executed);
-                Err(changed(format!("the target lacks {missing}")))
+                Err(target_changed(format!("the target lacks {missing}")))
             }
-            Err(error) => Err(self.told(EmergencyWaitReason::InvalidGTID, error.to_string()).into()),
+            Err(error) => Err(self.failed(EmergencyWaitReason::InvalidGTID, error.to_string()).into()),
         }
     }
 
-    /// Every site that answers is read-only and has nothing new, the claim is still ours, the lease is the target's, and then the write
-    /// follows at once.
+    /// Verifies that the claim is still ours and that every responding site is read-only without new transactions,
+    /// grants the lease to the target, then makes it writable immediately.
     async fn gate_and_open(&mut self, session: &mut D::Session, target: &ServerObservation) -> Result<Fact, StepError> {
         let Ok(group) = self.ctx.store.get(&self.given.about.group).await else {
-            return Err(StepError::NotYet("the claim cannot be read".to_owned()));
+            return Err(StepError::NotYet("cannot read the claim".to_owned()));
         };
         emergency::check_claimed(&group, &self.given.about)?;
         self.gate(&group, target).await?;
@@ -219,7 +230,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         if opened.server_uuid == self.given.command.target_server_uuid && opened.serves_writes() {
             return Ok(self.promoted(target));
         }
-        let detail = "the target does not read writable right after it was opened";
+        let detail = "the target is not writable immediately after its promotion";
         Err(StepError::NotYet(detail.to_owned()))
     }
 
@@ -235,8 +246,8 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
                 continue;
             };
             if answer.is_writable() {
-                let detail = format!("\"{}\" answers writable", site.name);
-                return Err(self.told(EmergencyWaitReason::SiteWritable, detail).into());
+                let detail = format!("\"{}\" is writable", site.name);
+                return Err(self.failed(EmergencyWaitReason::SiteWritable, detail).into());
             }
             let executed = answer.gtid_executed.parse::<GtidSet>();
             if executed.is_ok_and(|executed| reclone::has_no_data(group, &site.name, &executed)) {
@@ -245,40 +256,44 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
             let more = match (site.role, executed_or_received(answer)) {
                 (SiteRole::PrimaryCandidate, Some(all)) => all.subtract(&known),
                 (SiteRole::PrimaryCandidate, None) => {
-                    let detail = format!("the sets of \"{}\" cannot be parsed", site.name);
-                    return Err(self.told(EmergencyWaitReason::InvalidGTID, detail).into());
+                    let detail = format!("cannot parse the GTID sets of \"{}\"", site.name);
+                    return Err(self.failed(EmergencyWaitReason::InvalidGTID, detail).into());
                 }
                 (SiteRole::DisasterRecovery | SiteRole::ReadOnly, all) => all
-                    .and_then(|all| of_lost_primary(group, &site.name, &all))
+                    .and_then(|all| lost_primary_transactions(group, &site.name, &all))
                     .unwrap_or_default()
                     .subtract(&known),
             };
             if !more.is_empty() {
-                let detail = format!("\"{}\" turns out to have {more}", site.name);
-                return Err(self.told(EmergencyWaitReason::TargetChanged, detail).into());
+                let detail = format!(
+                    "\"{}\" has transactions that the survey did not find: {more}",
+                    site.name
+                );
+                return Err(self.failed(EmergencyWaitReason::TargetChanged, detail).into());
             }
         }
         Ok(())
     }
 
-    /// What every other site answers. The old primary is proven to have stopped, and no application can write while it is waited for.
+    /// Probes every other site. The old primary gets a short timeout: it is proven to have stopped writing, and waiting
+    /// for it extends the write outage.
     async fn answers(&self, group: &Group) -> Answers {
         let command = &self.given.command;
         let source = command.source.as_ref().filter(|source| **source != command.target);
         let except: Vec<&SiteName> = source.into_iter().chain([&command.target]).collect();
-        let look = async {
+        let probe_source = async {
             let site = group.site(source?)?;
-            match probe::detect(self.ctx, site, STOPPED).await {
+            match probe::detect(self.ctx, site, OPTIONAL_PROBE_TIMEOUT).await {
                 Look::Answered(answer) => Some((site.name.clone(), Ok(*answer))),
                 Look::Saturated(_) | Look::Silent(_) => None,
             }
         };
-        let (mut answers, source) = futures::join!(probe::sites(self.ctx, group, &except), look);
+        let (mut answers, source) = futures::join!(probe::sites(self.ctx, group, &except), probe_source);
         answers.extend(source);
         answers
     }
 
-    /// Gives the lease to the target over what the revocation made.
+    /// Grants the lease to the target, conditional on the version that the revocation left.
     async fn lease(&mut self, group: &Group, target: &ServerObservation) -> Result<OpeningWindow, StepError> {
         if !group.spec.write_lease.enabled {
             return Ok(OpeningWindow::UNLIMITED);
@@ -287,8 +302,8 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
 
         let lease = match self.ctx.store.read_lease(&group.key).await {
             Ok(Some(lease)) => lease,
-            Ok(None) => return Err(self.ungranted("the write lease is gone")),
-            Err(error) => return Err(self.no_lease(&error)),
+            Ok(None) => return Err(self.lease_not_granted("the write lease no longer exists")),
+            Err(error) => return Err(self.handle_lease_error(&error)),
         };
         let ours = match lease.state {
             LeaseState::Revoked | LeaseState::Released => lease.epoch == self.given.command.lease_epoch,
@@ -299,29 +314,29 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
                 "the write lease is {} by {} in epoch {}, and was revoked in epoch {}",
                 lease.state, lease.holder, lease.epoch, self.given.command.lease_epoch
             );
-            return Err(self.ungranted(&detail));
+            return Err(self.lease_not_granted(&detail));
         }
         match lease::grant(&self.ctx.store, &self.ctx.clock, group, Some(&lease), &holder).await {
             Ok(window) => {
-                tracing::info!(group = %group.key, %holder, epoch = %lease.epoch.next(), "the write lease is the target's");
+                tracing::info!(group = %group.key, %holder, epoch = %lease.epoch.next(), "granted the write lease to the target");
                 self.lease_refused_since = None;
                 Ok(window)
             }
-            Err(error) => Err(self.no_lease(&error)),
+            Err(error) => Err(self.handle_lease_error(&error)),
         }
     }
 
-    fn no_lease(&mut self, error: &LeaseError) -> StepError {
+    fn handle_lease_error(&mut self, error: &LeaseError) -> StepError {
         let now = self.ctx.clock.monotonic();
         let since = *self.lease_refused_since.get_or_insert(now);
-        if now.saturating_sub(since) < LEASE_PATIENCE {
+        if now.saturating_sub(since) < LEASE_GRANT_TIMEOUT {
             return StepError::NotYet(error.to_string());
         }
-        self.ungranted(&error.to_string())
+        self.lease_not_granted(&error.to_string())
     }
 
-    fn ungranted(&self, detail: &str) -> StepError {
-        self.told(EmergencyWaitReason::LeaseNotGranted, detail).into()
+    fn lease_not_granted(&self, detail: &str) -> StepError {
+        self.failed(EmergencyWaitReason::LeaseNotGranted, detail).into()
     }
 
     fn promoted(&self, gated: &ServerObservation) -> Fact {
@@ -332,21 +347,21 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         })
     }
 
-    fn told(&self, reason: EmergencyWaitReason, detail: impl Into<String>) -> Fact {
+    fn failed(&self, reason: EmergencyWaitReason, detail: impl Into<String>) -> Fact {
         not_promoted(reason, detail.into(), self.may_be_writable)
     }
 }
 
-/// What became of the target's channel.
+/// The result of detaching the target's replication channel.
 enum Detached {
-    /// It is gone.
+    /// The channel was removed.
     Detached(Box<ServerObservation>),
-    /// It is stopped and stays: a source that came back has sent more than the survey knew, and forgetting the channel would
-    /// throw that away.
+    /// The channel is stopped but kept: the source came back and sent more than the survey found, and removing the
+    /// channel would discard those transactions.
     Unapplied(GtidSet),
 }
 
-/// Stops and forgets the channel: from here on nothing reaches the target.
+/// Stops and removes the replication channel, so that no more transactions reach the target.
 async fn detach<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -356,7 +371,7 @@ async fn detach<D: Database, S: GroupStore, C: Clock>(
     role::stop_for_emergency(
         session,
         &ctx.clock,
-        partial_transaction::without_news(ctx, group, target),
+        partial_transaction::sources_without_new_transactions(ctx, group, target),
     )
     .await?;
     let stopped = session.observe().await?;
@@ -374,19 +389,20 @@ async fn detach<D: Database, S: GroupStore, C: Clock>(
     Ok(Detached::Detached(Box::new(session.observe().await?)))
 }
 
-/// What a site that is never promoted has of the lost primary's own transactions, where another survey would have them fetched from there.
-/// What else it has may come from elsewhere, and never ends.
-fn of_lost_primary(group: &Group, site: &SiteName, all: &GtidSet) -> Option<GtidSet> {
+/// The lost primary's own transactions on a site that is never promoted, if another survey would fetch them from there.
+/// The site's other transactions are ignored: they may come from another source that never stops.
+fn lost_primary_transactions(group: &Group, site: &SiteName, all: &GtidSet) -> Option<GtidSet> {
     let run = group.status.emergency.as_deref()?;
     let is_seen = |candidate: &CandidateStatus| candidate.name == *site && candidate.server_uuid.is_some();
     let fetched = durability::wait_count(&group.spec).is_none() && run.candidates.iter().any(is_seen);
-    let is_donor = !emergency::has_parted(group, site) && fitness::is_fit(group, site, SiteJob::Donor);
+    let is_donor = !emergency::has_errant_transactions(group, site) && fitness::is_fit(group, site, SiteJob::Donor);
     let lost = run.source_server_uuid.filter(|_| fetched && is_donor)?;
     Some(all.only_from(lost.as_uuid()))
 }
 
-/// Another server in the target's place, or one that has lost what it had: whatever an earlier attempt opened is not this one.
-fn changed(detail: String) -> StepError {
+/// The failure for a target that was replaced or has lost transactions. It is not the server that an earlier attempt
+/// may have made writable.
+fn target_changed(detail: String) -> StepError {
     not_promoted(EmergencyWaitReason::TargetChanged, detail, false).into()
 }
 

@@ -1,14 +1,15 @@
-//! The other followers of a lost primary, whose receivers are stopped before a candidate is opened.
+//! Stops the receivers of a lost primary's other replicas before a candidate is made writable.
 //!
-//! The primary may come back at any moment, and sends its followers what it has in addition. What reaches them before the look at them is
-//! found by it, and the target gets it too. What reached them later the target would never have: they could not follow it any more.
+//! The primary may come back at any moment and send its replicas more transactions. Transactions that arrive before the
+//! gate's probe are detected, and the target fetches them too. The target would never get those that arrive later, and
+//! those replicas could no longer replicate from it.
 //!
-//! The next pass of [`crate::topology_manager::converge`] starts them again, however the emergency ends; so one that has parted before, and is
-//! left as it is, stays out of this.
+//! The next pass of [`crate::topology_manager::converge`] restarts the receivers, whatever the outcome of the failover.
+//! It skips replicas that had already diverged, so those are not stopped here.
 
 use std::time::Duration;
 
-use bloodraven_failover::emergency::has_parted;
+use bloodraven_failover::emergency::has_errant_transactions;
 use bloodraven_failover::fitness::is_paused;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
 use bloodraven_types::emergency::PromoteCandidate;
@@ -17,34 +18,38 @@ use bloodraven_types::{Group, ServerUuid};
 use futures::future::join_all;
 
 use crate::common::step_context::{CancelFlag, GivenCommand, StepContext};
-use crate::common::stop_receiver::{STOPPED, stop_one};
+use crate::common::stop_receiver::{OPTIONAL_PROBE_TIMEOUT, stop_one};
 
 use crate::common::time::timeout;
 
 /// How long a site that responds may take to stop its receiver.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Stops those that answer soon: no site takes writes meanwhile.
+/// Stops the receivers of the replicas that respond quickly. Waiting longer would extend the write outage.
 pub(super) async fn stop<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     (given, cancel): (&GivenCommand<PromoteCandidate>, &CancelFlag),
 ) {
     let source = given.command.source.as_ref().and_then(|name| group.site(name));
-    // A primary that gets its role back keeps its followers.
+    // A primary that is promoted again keeps its replicas.
     let Some(source) = source.filter(|source| source.name != given.command.target) else {
         return;
     };
     let lost = group.status.emergency.as_deref().and_then(|run| run.source_server_uuid);
     let others = group.spec.sites.iter().map(|site| &site.name);
     let others = others.filter(|name| **name != source.name && **name != given.command.target);
-    let others = others.filter(|name| !has_parted(group, name) && !is_paused(group, name));
+    let others = others.filter(|name| !has_errant_transactions(group, name) && !is_paused(group, name));
     let stop = |session: D::Session| stop_receiver(session, (source, lost));
     let stops = others.map(|site| {
         // Stopping a receiver takes five round trips, which is worth waiting for only at a site that responded to the survey.
         let mut candidates = group.status.emergency.iter().flat_map(|run| &run.candidates);
         let responded = candidates.any(|candidate| candidate.name == *site && candidate.server_uuid.is_some());
-        let limit = if responded { STOP_TIMEOUT } else { STOPPED };
+        let limit = if responded {
+            STOP_TIMEOUT
+        } else {
+            OPTIONAL_PROBE_TIMEOUT
+        };
         timeout(
             &ctx.clock,
             limit,
@@ -54,7 +59,7 @@ pub(super) async fn stop<D: Database, S: GroupStore, C: Clock>(
     join_all(stops).await;
 }
 
-/// One that replicates from elsewhere, or from elsewhere too, is left alone.
+/// Stops the receiver unless the replica has another source, or more than one channel.
 async fn stop_receiver<S: DatabaseSession>(
     mut session: S,
     (source, lost): (&SiteSpec, Option<ServerUuid>),

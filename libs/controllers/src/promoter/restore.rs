@@ -1,4 +1,4 @@
-//! Going back on the target: read-only again and a running replica of the source, as it was before the promotion.
+//! Rolls the target back to its state before the promotion: read-only and replicating from the source.
 
 use std::time::Duration;
 
@@ -12,22 +12,22 @@ use crate::common::authority::{Authority, StepError};
 use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
 use crate::common::{partial_transaction, probe, role};
 
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Brings the target back (PF-RBK-02, PF-RBK-03, PF-RBK-07).
+/// Restores the target as a replica (PF-RBK-02, PF-RBK-03, PF-RBK-07).
 ///
-/// The record has it from the promoter that nothing was written to the target, so a target that cannot be read does not
-/// keep the source fenced: it is reported as not restored.
+/// The promoter has already recorded that nothing was written to the target. An unreadable target therefore does not
+/// keep the source fenced; it is reported as not restored.
 ///
 /// # Errors
-/// [`Refused`] when the record no longer asks for it.
+/// [`Refused`] if the record no longer requests the restore.
 pub async fn restore_target<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     given: &GivenCommand<RestoreTarget>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     let mut loss = LossWindow::default();
-    // Whether the target read `super_read_only=ON` at the last look.
+    // Whether the target had `super_read_only=ON` at the last probe.
     let mut read_only = false;
     loop {
         let began = ctx.clock.monotonic();
@@ -36,7 +36,10 @@ pub async fn restore_target<D: Database, S: GroupStore, C: Clock>(
             Err(StepError::Ended(fact)) => return Ok(*fact),
             Err(StepError::Refused(refused)) => return Err(refused),
             Err(StepError::SiteGone) => {
-                return Ok(not_restored(true, format!("site \"{}\" is gone", given.command.target)));
+                return Ok(not_restored(
+                    true,
+                    format!("site \"{}\" is not in spec.sites", given.command.target),
+                ));
             }
             Err(StepError::NotYet(detail)) => {
                 loss.answered();
@@ -49,13 +52,14 @@ pub async fn restore_target<D: Database, S: GroupStore, C: Clock>(
                 error.to_string()
             }
         };
-        tracing::warn!(run = %given.about.run_id, detail, "the target is not restored yet; trying again");
-        // The unfence needs its share of the rollback's time: the target gets half of it.
-        let half = given.command.deadline.since(ctx.clock.now()) < bloodraven_failover::deadlines::ROLLBACK / 2;
-        if half {
+        tracing::warn!(run = %given.about.run_id, detail, "target not restored yet; retrying");
+        // The target gets half of the rollback's time, because the unfence needs the rest.
+        let is_out_of_time =
+            given.command.deadline.since(ctx.clock.now()) < bloodraven_failover::deadlines::ROLLBACK / 2;
+        if is_out_of_time {
             return Ok(not_restored(read_only, detail));
         }
-        ctx.pause(RETRY, cancel).await?;
+        ctx.pause(RETRY_INTERVAL, cancel).await?;
     }
 }
 
@@ -68,15 +72,15 @@ async fn attempt<D: Database, S: GroupStore, C: Clock>(
     let command = &given.command;
     let taken = ctx.authority(&command.target, &given.about, command.deadline, cancel);
     let Authority { mut session, group } = taken.await?;
-    let outcome = on_target(ctx, (given, cancel), &group, &mut session, read_only).await;
-    ctx.give_back_after(session, outcome).await
+    let outcome = restore_under_lock(ctx, (given, cancel), &group, &mut session, read_only).await;
+    ctx.release_role_lock_after(session, outcome).await
 }
 
-fn not_refenced(given: &GivenCommand<RestoreTarget>, error: &str) {
+fn log_refence_failure(given: &GivenCommand<RestoreTarget>, error: &str) {
     tracing::warn!(group = %given.about.group, run = %given.about.run_id, site = %given.command.target, error, "planned failover: could not restore the target's super_read_only");
 }
 
-async fn on_target<D: Database, S: GroupStore, C: Clock>(
+async fn restore_under_lock<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     (given, cancel): (&GivenCommand<RestoreTarget>, &CancelFlag),
     group: &Group,
@@ -92,14 +96,14 @@ async fn on_target<D: Database, S: GroupStore, C: Clock>(
     if !target.is_fenced()
         && let Err(error) = session.set_super_read_only().await
     {
-        not_refenced(given, &error.to_string());
+        log_refence_failure(given, &error.to_string());
         return Err(error.into());
     }
     let target = session.observe().await?;
     *read_only = target.is_fenced();
     if !target.is_fenced() {
-        let detail = "read_only and super_read_only do not both read ON on the target".to_owned();
-        not_refenced(given, &detail);
+        let detail = "read_only and super_read_only are not both ON on the target".to_owned();
+        log_refence_failure(given, &detail);
         return Err(StepError::NotYet(detail));
     }
     if is_replicating(&target) {
@@ -109,21 +113,21 @@ async fn on_target<D: Database, S: GroupStore, C: Clock>(
         if let Err(detail) = verify_source(ctx, given, group).await {
             return Ok(not_restored(true, detail));
         }
-        // The source may have been slow to answer: the claim is read again before the target is changed (PF-CLM-04).
+        // The source may have responded slowly, so read the claim again before changing the target (PF-CLM-04).
         ctx.claimed(&given.about, command.deadline, cancel).await?;
     }
-    replicate_again(given, group, session, &target).await?;
+    resume_replication(given, group, session, &target).await?;
     Err(StepError::NotYet(
         "the target's replication threads are starting".to_owned(),
     ))
 }
 
-/// What ends the restoration before anything is sent.
+/// Returns the fact that ends the restore before any statement is sent, if there is one.
 fn judge_target(given: &GivenCommand<RestoreTarget>, target: &ServerObservation) -> Option<Fact> {
     let command = &given.command;
     if target.server_uuid != command.target_server_uuid {
         let detail = format!(
-            "the target is server {} now; it is left for a reclone",
+            "the target's server_uuid changed to {}; it needs a reclone",
             target.server_uuid
         );
         return Some(not_restored(target.is_fenced(), detail));
@@ -133,25 +137,26 @@ fn judge_target(given: &GivenCommand<RestoreTarget>, target: &ServerObservation)
         command.gtid_set.parse::<GtidSet>(),
     );
     let (Ok(executed), Ok(fenced)) = sets else {
-        let detail = "the target's set cannot be parsed".to_owned();
+        let detail = "cannot parse the target's GTID set".to_owned();
         return Some(not_restored(target.is_fenced(), detail));
     };
     let extra = executed.subtract(&fenced);
     if target.is_writable() && !extra.is_empty() {
         let detail = format!(
-            "the target is open and holds {} transactions outside the fenced set: {extra}",
+            "the target is writable and has {} transactions outside the fenced set: {extra}",
             extra.count()
         );
         return Some(obstacle(UnfenceObstacle::TargetHasOtherTransactions, detail, given));
     }
     if !target.read_only {
-        // An administrator or another program opened it: another writable site, which the unfence judges. It is not this run's to fence.
-        return Some(not_restored(false, "the target takes writes".to_owned()));
+        // An administrator or another process made the target writable, so this run must not fence it. The unfence
+        // treats it like any other writable site.
+        return Some(not_restored(false, "the target is writable".to_owned()));
     }
     None
 }
 
-/// The channel goes only toward a verified source (PF-RBK-07).
+/// Verifies the source's identity before the target's channel is pointed at it (PF-RBK-07).
 async fn verify_source<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     given: &GivenCommand<RestoreTarget>,
@@ -159,19 +164,19 @@ async fn verify_source<D: Database, S: GroupStore, C: Clock>(
 ) -> Result<(), String> {
     let command = &given.command;
     let Some(source) = group.site(&command.source) else {
-        return Err(format!("site \"{}\" is gone", command.source));
+        return Err(format!("site \"{}\" is not in spec.sites", command.source));
     };
     match probe::one(ctx, source).await {
         Ok(answer) if answer.server_uuid == command.source_server_uuid => Ok(()),
         Ok(answer) => Err(format!(
-            "the source is server {} now; the target is left for a reclone",
+            "the source's server_uuid changed to {}; the target needs a reclone",
             answer.server_uuid
         )),
-        Err(error) => Err(format!("the source cannot be verified: {error}")),
+        Err(error) => Err(format!("cannot verify the source: {error}")),
     }
 }
 
-async fn replicate_again<S: DatabaseSession>(
+async fn resume_replication<S: DatabaseSession>(
     given: &GivenCommand<RestoreTarget>,
     group: &Group,
     session: &mut S,

@@ -14,11 +14,11 @@ use bloodraven_types::{Group, GroupKey, RunId, RunRef};
 use crate::common::step_context::StepContext;
 
 /// How long after `fenceGrace` applications may take to find the new primary.
-const CLIENTS_ARRIVE: Duration = Duration::from_secs(30);
+const CLIENT_RECONNECT_WINDOW: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The sessions that each group's latest target had while it was a replica. Only these are killed: later ones belong to applications
-/// that write, and may lock what they like.
+/// The sessions that each group's latest target had while it was a replica. Only these are killed: later sessions
+/// belong to writing applications, which may take any lock.
 #[derive(Debug, Default)]
 pub(super) struct ReplicaReaders(Mutex<HashMap<GroupKey, (RunId, Vec<ApplicationSession>)>>);
 
@@ -28,7 +28,7 @@ impl ReplicaReaders {
         groups.insert(about.group.clone(), (about.run_id, readers));
     }
 
-    /// Returns them once, so that a repeated fact starts no second watch.
+    /// Returns the recorded sessions only once, so that a repeated fact does not start a second watch.
     pub(super) fn take(&self, about: &RunRef) -> Vec<ApplicationSession> {
         let mut groups = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let recorded = groups.get_mut(&about.group).filter(|(run, _)| *run == about.run_id);
@@ -74,7 +74,7 @@ async fn watch<D: Database, S: GroupStore, C: Clock>(
     mut readers: Vec<ApplicationSession>,
 ) -> Result<(), DatabaseError> {
     let grace = group.spec.planned_failover.fence_grace.get();
-    let deadline = ctx.clock.monotonic() + grace + CLIENTS_ARRIVE;
+    let deadline = ctx.clock.monotonic() + grace + CLIENT_RECONNECT_WINDOW;
     while !readers.is_empty() && ctx.clock.monotonic() < deadline {
         if let Some(locks) = session.table_locks().await?
             && locks.longest_wait.is_some_and(|wait| wait >= grace)
@@ -99,7 +99,7 @@ async fn kill(
     for reader in readers {
         let (id, user) = (reader.id, &reader.user);
         if denied.contains(&id) {
-            tracing::warn!(group = %group.key, %site, session = id, user, "writes on the new primary wait for a table lock that this session may hold; the controllers' account may not kill it (SYSTEM_USER), so run KILL with its id there");
+            tracing::warn!(group = %group.key, %site, session = id, user, "writes on the new primary wait for a table lock that this session may hold; the controllers' account may not kill it (SYSTEM_USER), so run KILL with its id on that site");
         } else {
             tracing::warn!(group = %group.key, %site, session = id, user, "killed a session whose table locks blocked writes on the new primary");
         }

@@ -1,25 +1,25 @@
-//! The publisher beside the runs: whenever a group changes, and every so often, what is published is made what its record says.
+//! Reconciles labels, DNS and taints with a group's status, outside any run: on every change and periodically.
 //!
-//! Each kind of publication has a task of its own, so that a name server which does not answer holds up no label.
+//! Each kind of publication has its own task, so that an unresponsive name server does not delay label updates.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::roles;
+use bloodraven_failover::status::roles;
 use bloodraven_ports::{Clock, GroupStore, NodeTaints, Publication, PublicationError};
 use bloodraven_types::{Group, SiteState};
 use tokio::sync::watch;
 
 use super::{Publisher, publish};
 
-/// How often what another program changed, and what failed, is repaired.
-const REPAIR: Duration = Duration::from_secs(10);
-/// After a change: the call that moves a label does not look for pods that have come since the last look.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// How long the taint of a group that is gone may stay.
-const SWEEP: Duration = Duration::from_secs(30);
+/// How often failed publications are retried and external changes are reverted.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(10);
+/// Delay before checking again after a label change, which misses pods that were created since the last listing.
+const RELABEL_RECHECK_DELAY: Duration = Duration::from_secs(1);
+/// How long the taints of a deleted group may remain.
+const TAINT_SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What is published of a group.
+/// A kind of resource that is published for a group.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
     /// The labels of its pods.
@@ -34,7 +34,7 @@ impl Kind {
     /// Every kind.
     pub const ALL: [Self; 3] = [Self::Labels, Self::Record, Self::Taints];
 
-    /// Its name in the log.
+    /// The name used in log messages.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Labels => "labels",
@@ -43,15 +43,16 @@ impl Kind {
         }
     }
 
-    /// Whether `now` is to be published after `last`. Most changes of a group are no news here, and each would cost the API server several
-    /// requests. The version that was published last is not due again, whatever became of it: a failure is tried again with the next
-    /// version, or after a while.
+    /// Whether `now` must be published after `last`. Most changes to a group are irrelevant here, and each would cost
+    /// several API requests. The version that was published last is never due again, even if it failed: a failure is
+    /// retried with the next version or at the next resync.
     fn is_due(self, failed: bool, last: &Arc<Group>, now: &Arc<Group>) -> bool {
-        !Arc::ptr_eq(last, now) && (failed || self.has_news(last, now))
+        !Arc::ptr_eq(last, now) && (failed || self.has_relevant_change(last, now))
     }
 
-    /// Whether something else is to be published since. A server that comes back may have a new pod, which has no labels yet.
-    fn has_news(self, last: &Group, now: &Group) -> bool {
+    /// Whether the desired publication may differ between the two versions. A server that comes back may have a new pod
+    /// without labels.
+    fn has_relevant_change(self, last: &Group, now: &Group) -> bool {
         let states = |group: &Group| -> Vec<SiteState> { group.status.sites.iter().map(|site| site.state).collect() };
         let differs = match self {
             Self::Labels => publish::pod_labels(last) != publish::pod_labels(now) || states(last) != states(now),
@@ -63,18 +64,22 @@ impl Kind {
 }
 
 impl<S: GroupStore, P: Publication + NodeTaints, C: Clock> Publisher<S, P, C> {
-    /// Keeps one kind of publication of a group as its latest version wants it, for as long as there is one.
+    /// Keeps one kind of publication in sync with the latest version of a group, for as long as the group exists.
     pub async fn follow(self, kind: Kind, mut groups: watch::Receiver<Arc<Group>>) {
         let mut failing: Option<String> = None;
         loop {
             let group = Arc::clone(&groups.borrow_and_update());
-            let made = self.make(kind, &group).await;
-            let next = if matches!(made, Ok(true)) { LOOK_AGAIN } else { REPAIR };
-            let failure = made.err().map(|error| error.to_string());
+            let result = self.reconcile(kind, &group).await;
+            let next = if matches!(result, Ok(true)) {
+                RELABEL_RECHECK_DELAY
+            } else {
+                RESYNC_INTERVAL
+            };
+            let failure = result.err().map(|error| error.to_string());
             match &failure {
-                // A failure that goes on is told once.
+                // Log a persistent failure only once.
                 Some(error) if failing.as_ref() != Some(error) => {
-                    tracing::warn!(group = %group.key, error, "publication is incomplete; it is tried again");
+                    tracing::warn!(group = %group.key, error, "publication is incomplete; retrying");
                 }
                 None if failing.is_some() => {
                     tracing::info!(group = %group.key, kept = kind.name(), "publication is complete again");
@@ -91,8 +96,8 @@ impl<S: GroupStore, P: Publication + NodeTaints, C: Clock> Publisher<S, P, C> {
         }
     }
 
-    /// Makes it what the group wants. Whether pods were labelled for that.
-    async fn make(&self, kind: Kind, group: &Group) -> Result<bool, PublicationError> {
+    /// Applies the group's desired state. Returns whether any pod was relabelled.
+    async fn reconcile(&self, kind: Kind, group: &Group) -> Result<bool, PublicationError> {
         match kind {
             Kind::Labels => {
                 let pods = publish::follow_labels(&self.publication, group).await?;
@@ -114,18 +119,19 @@ impl<S: GroupStore, P: Publication + NodeTaints, C: Clock> Publisher<S, P, C> {
         Ok(false)
     }
 
-    /// Removes taints that no group wants any more. It goes on without the right to see nodes: that is reported for each group that needs it.
+    /// Periodically removes taints that no group needs. Keeps running without permission to list nodes, which is
+    /// reported separately for each group that needs it.
     pub async fn sweep_taints(self) {
         loop {
             match publish::clear_former_taints(&self.store, &self.publication).await {
                 Ok(outcomes) => {
                     for error in outcomes.into_iter().filter_map(|outcome| outcome.problem) {
-                        tracing::warn!(%error, "taints are left on nodes; they are taken off later");
+                        tracing::warn!(%error, "cannot remove stale node taints; will retry");
                     }
                 }
-                Err(error) => tracing::debug!(%error, "former taints are not looked for"),
+                Err(error) => tracing::debug!(%error, "cannot check for stale node taints"),
             }
-            self.clock.sleep(SWEEP).await;
+            self.clock.sleep(TAINT_SWEEP_INTERVAL).await;
         }
     }
 }
@@ -137,8 +143,8 @@ mod tests {
 
     use super::*;
 
-    /// What moves is published, what does not is left alone, a server that comes back may have a new pod, and a failure waits for the next
-    /// version and does not go round in circles.
+    /// Only relevant changes are published. A change of server state counts for labels, because the pod may be new. A
+    /// failure waits for the next version instead of retrying in a tight loop.
     #[test]
     fn only_news_is_published() {
         let mut group = Setting::new(1).build().group();
@@ -156,7 +162,7 @@ mod tests {
             let due = |failed: bool, now: &Arc<Group>| kind.is_due(failed, &at_iad, now);
             assert!(due(false, &at_pdx), "{kind:?}");
             assert!(!due(false, &same) && due(true, &same), "{kind:?}");
-            assert!(!due(true, &at_iad), "{kind:?}: what has just failed");
+            assert!(!due(true, &at_iad), "{kind:?}: the version that just failed");
             assert_eq!(due(false, &lost), matches!(kind, Kind::Labels), "{kind:?}");
         }
     }

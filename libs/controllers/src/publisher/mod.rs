@@ -12,14 +12,14 @@ pub use follow::Kind;
 use crate::common::commands::Work;
 use crate::common::step_context::{CancelFlag, GivenCommand, Refused};
 
-/// What the publisher works with.
+/// The publisher's dependencies.
 #[derive(Clone)]
 pub struct Publisher<S, P, C> {
-    /// Reads of the group.
+    /// Reads the group.
     pub store: S,
     /// Labels, DNS and taints.
     pub publication: P,
-    /// Time.
+    /// The clock.
     pub clock: C,
 }
 
@@ -29,7 +29,7 @@ impl<S: GroupStore, P: Publication, C: Clock> Work for Publisher<S, P, C> {
     async fn carry_out(&self, given: GivenCommand<Command>, _: CancelFlag) -> Result<Fact, Refused> {
         let (command, given) = given.open();
         // The inbox is filtered by these names, so no other command arrives.
-        let (authority, told): (_, fn(Published) -> Fact) = if let Command::Publish(authority) = command {
+        let (authority, into_fact): (_, fn(Published) -> Fact) = if let Command::Publish(authority) = command {
             (authority, Fact::Published)
         } else if let Command::PublishEmergency(authority) = command {
             (authority, Fact::EmergencyPublished)
@@ -38,7 +38,7 @@ impl<S: GroupStore, P: Publication, C: Clock> Work for Publisher<S, P, C> {
         };
         let given = given.with(authority);
         let published = publish::publish(&self.store, &self.publication, &self.clock, &given).await?;
-        Ok(told(published))
+        Ok(into_fact(published))
     }
 
     /// Labels and DNS need no session: the client's connections are kept warm by the watch.

@@ -1,9 +1,9 @@
-//! Publication: labels, DNS and node taints follow the object, on command and whenever it changes.
+//! Publishes labels, DNS and node taints from the group object, on command and whenever the object changes.
 
 use std::collections::BTreeMap;
 
-use bloodraven_failover::claim::{self, Claim};
-use bloodraven_failover::roles::{self, PublishedRole};
+use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_failover::status::roles::{self, PublishedRole};
 use bloodraven_ports::{
     Clock, GroupStore, NodeTaints, PodLabels, PodRole, Publication, PublicationError, StoreError, TaintOutcome,
 };
@@ -14,7 +14,8 @@ use futures::FutureExt as _;
 
 use crate::common::step_context::{GivenCommand, Refused};
 
-/// Publishes the promoted site of a run, labels and DNS in parallel, and says what became of each (PF-PUB-01, PF-PUB-02).
+/// Publishes the promoted site of a run, labels and DNS in parallel, and reports the result of each (PF-PUB-01,
+/// PF-PUB-02).
 ///
 /// # Errors
 /// [`Refused`] when the object no longer shows the promotion as recorded.
@@ -32,14 +33,16 @@ pub async fn publish<S: GroupStore, P: Publication, C: Clock>(
     let target = &given.command.target;
     let has_record = group.spec.dns.is_some() && group.site(target).is_some_and(|site| site.lb_ip.is_some());
     let labels = follow_labels(publication, &group);
-    let still = || {
+    let recheck = || {
         let read = store.get(&given.about.group);
         async move {
             let now = read.await.map_err(|error| error.to_string())?;
             let published = roles::published_primary(&now) == Some(target);
             match claim::check_live(&now, &given.about, None, clock.now()) {
                 Ok(()) if published => Ok(()),
-                Ok(()) => Err(format!("the group does not say any more that {target} takes writes")),
+                Ok(()) => Err(format!(
+                    "the group's status no longer shows {target} as the writable primary"
+                )),
                 Err(moved_on) => Err(moved_on.to_string()),
             }
         }
@@ -47,7 +50,7 @@ pub async fn publish<S: GroupStore, P: Publication, C: Clock>(
     };
     let dns = async {
         if has_record {
-            Some(publication.set_dns(&group, target, &still).await)
+            Some(publication.set_dns(&group, target, &recheck).await)
         } else {
             None
         }
@@ -66,11 +69,11 @@ pub async fn publish<S: GroupStore, P: Publication, C: Clock>(
     })
 }
 
-/// Makes the DNS record what the object says, and tells where it was moved to when it was moved. The record belongs to the claim while
-/// a run holds it (PF-CLM-02), and an unsettled authority leaves it alone.
+/// Points the DNS record at the group's primary, and returns that site if the record changed. The record is left alone
+/// while a run holds the claim (PF-CLM-02), and while the primary is undetermined.
 ///
 /// # Errors
-/// When the record could not be moved, or not be looked at; the next pass tries again.
+/// If the record cannot be read or changed. The next pass retries.
 pub async fn follow_record<S: GroupStore, P: Publication>(
     store: &S,
     publication: &P,
@@ -79,7 +82,7 @@ pub async fn follow_record<S: GroupStore, P: Publication>(
     let Some(primary) = record_target(group) else {
         return Ok(None);
     };
-    let still = || {
+    let recheck = || {
         let read = store.get(&group.key);
         async move {
             let now = read.await.map_err(|error| error.to_string())?;
@@ -87,16 +90,16 @@ pub async fn follow_record<S: GroupStore, P: Publication>(
                 return Ok(());
             }
             Err(format!(
-                "the group has changed since, and {primary} may not be its primary any more"
+                "the group has changed, and {primary} may no longer be its primary"
             ))
         }
         .boxed()
     };
-    let moved = publication.set_dns(group, primary, &still).await?;
+    let moved = publication.set_dns(group, primary, &recheck).await?;
     Ok(moved.then(|| primary.clone()))
 }
 
-/// The site that the group's DNS record is to name; none when it is to be left alone.
+/// The site that the group's DNS record should point at, or `None` if the record must be left alone.
 pub fn record_target(group: &Group) -> Option<&SiteName> {
     if !matches!(claim::holder(group), Claim::Free) || group.spec.dns.is_none() {
         return None;
@@ -106,7 +109,7 @@ pub fn record_target(group: &Group) -> Option<&SiteName> {
     Some(primary)
 }
 
-/// Makes the taints of nodes what the object says. For a group without selectors for nodes the API server is not asked.
+/// Reconciles node taints with the group. Makes no API request for a group without node selectors.
 pub async fn follow_taints<T: NodeTaints>(taints: &T, group: &Group) -> TaintOutcome {
     if !group.spec.sites.iter().any(SiteSpec::has_tainted_nodes) {
         return TaintOutcome::default();
@@ -114,7 +117,7 @@ pub async fn follow_taints<T: NodeTaints>(taints: &T, group: &Group) -> TaintOut
     taints.set_taints(group, roles::read_only_nodes(group).as_ref()).await
 }
 
-/// Takes the taints of groups off that are gone, or have no selector for nodes any more.
+/// Removes the taints of groups that were deleted or no longer have a node selector.
 ///
 /// # Errors
 /// When the nodes cannot be read.
@@ -124,23 +127,23 @@ pub async fn clear_former_taints<S: GroupStore, T: NodeTaints>(
 ) -> Result<Vec<TaintOutcome>, PublicationError> {
     let mut outcomes = Vec::new();
     for key in taints.tainting_groups().await? {
-        let former = match store.get(&key).await {
+        let is_stale = match store.get(&key).await {
             Ok(group) => !group.spec.sites.iter().any(SiteSpec::has_tainted_nodes),
             Err(StoreError::NotFound { .. }) => true,
-            // A publisher that may not read the group does not look after it.
+            // A group that this publisher may not read is not its responsibility.
             Err(_) => false,
         };
-        if former {
+        if is_stale {
             outcomes.push(taints.clear_taints(&key).await);
         }
     }
     Ok(outcomes)
 }
 
-/// Makes the labels of the sites' pods what the object says, and tells how many pods were changed.
+/// Reconciles the labels of the sites' pods with the group, and returns the number of pods changed.
 ///
 /// # Errors
-/// When some could not be changed; the others were, and the next pass tries again.
+/// If some pods could not be changed. The others are still changed, and the next pass retries.
 pub async fn follow_labels<P: Publication>(publication: &P, group: &Group) -> Result<u32, PublicationError> {
     let labels = pod_labels(group);
     if labels.is_empty() {
@@ -149,7 +152,7 @@ pub async fn follow_labels<P: Publication>(publication: &P, group: &Group) -> Re
     publication.set_labels(group, &labels).await
 }
 
-/// What the pods of each site are to be labelled with; nothing while it is not settled where the primary is.
+/// The desired labels for each site's pods. Empty while the primary is undetermined.
 pub fn pod_labels(group: &Group) -> BTreeMap<SiteName, PodLabels> {
     let readable = roles::readable(group);
     let labels = roles::published_roles(group).into_iter().map(|(site, role)| {

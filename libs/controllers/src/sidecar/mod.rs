@@ -1,7 +1,8 @@
-//! The sidecar: one input at a time into its decisions, their work out, the peers' questions in between.
+//! The sidecar's event loop: feeds events to the state machine one at a time, starts the work it requests, and answers
+//! peers in between.
 //!
-//! Nothing in the loop waits for a server, a disk or a network: it is never late because something else is slow. A process that
-//! was paused goes through the decisions first when it wakes, and that fences before any peer is answered.
+//! The loop never waits for a server, a disk or the network, so a slow dependency cannot make it late. A process that
+//! resumes after a pause runs the state machine first, and therefore fences before it answers any peer.
 
 mod wall;
 mod work;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_failover::lease::PromiseRecord;
-use bloodraven_failover::lease::holder::LOOK_EVERY;
+use bloodraven_failover::lease::holder::SERVER_PROBE_INTERVAL;
 use bloodraven_failover::lease::sidecar::{Event, Notice, PersistedState, Sidecar, SiteSettings, Work};
 use bloodraven_ports::{Clock, GroupStore};
 use bloodraven_types::lease::{SidecarAnswer, SidecarRequest};
@@ -24,33 +25,33 @@ use wall::WallWatch;
 pub use work::{Answering, Disk, Running, SidecarContext};
 
 /// How often the group's spec is read.
-const SPEC_EVERY: Duration = Duration::from_secs(2);
+const SPEC_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What the log says of a spec that cannot be read.
-const UNREAD: &str = "the spec cannot be read; what was read last holds";
+/// The log message for a spec that cannot be read.
+const SPEC_READ_FAILED: &str = "cannot read the group's spec; using the last one read";
 
-/// What the loop tells of itself.
+/// A report from the loop, for metrics and logs.
 pub enum Report<'a> {
-    /// What is done to the server.
+    /// An action taken on the server.
     Notice(&'a Notice),
-    /// How many commits were let go without their acknowledgements.
+    /// The number of commits released without acknowledgement.
     LetGo(u64),
-    /// Everything as it is now.
+    /// The sidecar's current state.
     State(&'a Sidecar, MonotonicTime),
 }
 
-/// Hears each report.
+/// Receives each report.
 pub type Reporter = Arc<dyn Fn(Report<'_>) + Send + Sync>;
 
-/// A question of a peer or a controller, and where its answer goes.
+/// A request from a peer or controller, and the channel for the reply.
 pub type Question = (SidecarRequest, oneshot::Sender<SidecarAnswer>);
 
-/// Carries out what the decisions ask for, each piece beside the loop.
+/// Runs the work that the state machine requests, concurrently with the loop.
 pub trait WorkRunner: Send + 'static {
-    /// Begins a piece of work. What comes of it is the next event, if any.
+    /// Starts one piece of work. Its result, if any, becomes an event.
     fn begin(&self, work: Work) -> Running;
 
-    /// Brings a promise or a consent to disk, and then gives the answer.
+    /// Persists a promise or consent, then sends the reply.
     fn answer(&self, record: PromiseRecord, answering: Answering) -> Running;
 }
 
@@ -61,13 +62,13 @@ pub struct SidecarLoop<W, C> {
     sidecar: Sidecar,
     wall: WallWatch,
     report: Reporter,
-    /// When the first of its certificates ends.
+    /// Returns the earliest expiry time of the sidecar's certificates.
     certificate_end: Box<dyn Fn() -> Option<Timestamp> + Send + Sync>,
     running: FuturesUnordered<Running>,
 }
 
 impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
-    /// The sidecar of a site, with what an earlier process left on disk.
+    /// Creates a site's sidecar loop from the state that an earlier process left on disk.
     pub fn new(
         (runner, clock): (W, C),
         site: SiteName,
@@ -86,7 +87,7 @@ impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
         }
     }
 
-    /// Lives until it is dropped. `specs` is what the group's object says of this site.
+    /// Runs until the future is dropped. `specs` yields this site's settings from the group object.
     pub async fn live(
         mut self,
         questions: impl Stream<Item = Question> + Send,
@@ -97,12 +98,13 @@ impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
         let clock = self.clock.clone();
         let mut due = clock.monotonic();
         loop {
-            // Time first, and what has come of the work: a peer is answered by what is true now, also right after a pause of the process.
+            // Ticks and completed work come first, so that replies to peers reflect the current state, even right after
+            // the process was paused.
             let now = clock.monotonic();
             if now >= due {
-                due = now + LOOK_EVERY;
+                due = now + SERVER_PROBE_INTERVAL;
                 self.event(Event::Tick);
-                self.watch_wall();
+                self.check_wall_clock();
                 (self.report)(Report::State(&self.sidecar, self.now()));
             }
             select_biased! {
@@ -112,21 +114,22 @@ impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
                         self.event(event);
                     }
                 }
-                told = specs.select_next_some() => self.event(Event::Told(told)),
+                settings = specs.select_next_some() => self.event(Event::Told(settings)),
                 question = questions.select_next_some() => self.answer(question),
             }
         }
     }
 
-    /// Now, on the clock that includes suspended time.
+    /// The current time, on the clock that includes suspended time.
     fn now(&self) -> MonotonicTime {
         MonotonicTime::new(self.clock.monotonic())
     }
 
-    /// The guard's event goes by the wall clock, so a step back is told to the server.
-    fn watch_wall(&mut self) {
+    /// Restarts the event scheduler when the wall clock steps back, because the guard's event is scheduled by the wall
+    /// clock.
+    fn check_wall_clock(&mut self) {
         if self.wall.stepped_back(self.clock.now(), self.now()) {
-            tracing::warn!("the wall clock was stepped back; the server's event scheduler is made to reckon anew");
+            tracing::warn!("the wall clock stepped back; restarting the server's event scheduler");
             self.event(Event::WallSteppedBack);
         }
     }
@@ -137,24 +140,24 @@ impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
         }
     }
 
-    /// A promise and a consent go to disk, then to the site that asked.
+    /// Answers a request. Promises and consents are persisted before the reply is sent.
     fn answer(&mut self, (request, answer): Question) {
-        let mut made = self.sidecar.answer(self.now(), &request);
-        if let SidecarAnswer::Status(status) = &mut made {
+        let mut reply = self.sidecar.answer(self.now(), &request);
+        if let SidecarAnswer::Status(status) = &mut reply {
             status.certificate_end = (self.certificate_end)();
         }
         if matches!(request, SidecarRequest::Status) {
-            // A program that has stopped waiting takes no answer.
-            let _ = answer.send(made);
+            // The send fails only if the caller has stopped waiting.
+            let _ = answer.send(reply);
             return;
         }
         self.running
-            .push(self.runner.answer(self.sidecar.kept(), (made, answer)));
+            .push(self.runner.answer(self.sidecar.kept(), (reply, answer)));
     }
 }
 
-/// What the group's object says of a site, read again and again, and told when it has changed. What was read last holds while the API
-/// server is away.
+/// Polls the group object and yields the site's settings whenever they change. The last settings stay in effect while
+/// the API server is unreachable.
 pub fn specs<S: GroupStore, C: Clock>(
     (store, clock): (S, C),
     group: GroupKey,
@@ -167,24 +170,27 @@ pub fn specs<S: GroupStore, C: Clock>(
         (first, error_log),
         move |((store, clock, group, site, last), error_log)| async move {
             if last.is_some() {
-                clock.sleep(SPEC_EVERY).await;
+                clock.sleep(SPEC_POLL_INTERVAL).await;
             }
             loop {
                 match store.get(&group).await {
                     Ok(object) => match SiteSettings::of(&object, &site, can_kill) {
-                        Some(told) => {
-                            error_log.works(UNREAD);
-                            if last.as_ref() != Some(&told) {
-                                let next = (store, clock, group, site, Some(told.clone()));
-                                return Some((told, (next, error_log)));
+                        Some(settings) => {
+                            error_log.works(SPEC_READ_FAILED);
+                            if last.as_ref() != Some(&settings) {
+                                let next = (store, clock, group, site, Some(settings.clone()));
+                                return Some((settings, (next, error_log)));
                             }
                         }
-                        None => error_log.failed(UNREAD, format_args!("{group} has no site {site}: see sidecar.site")),
+                        None => error_log.failed(
+                            SPEC_READ_FAILED,
+                            format_args!("{group} has no site {site}: check sidecar.site"),
+                        ),
                     },
-                    // The rights are missing, or sidecar.group names no group.
-                    Err(error) => error_log.failed(UNREAD, error),
+                    // For example, RBAC permissions are missing, or `sidecar.group` names no group.
+                    Err(error) => error_log.failed(SPEC_READ_FAILED, error),
                 }
-                clock.sleep(SPEC_EVERY).await;
+                clock.sleep(SPEC_POLL_INTERVAL).await;
             }
         },
     )
@@ -198,11 +204,11 @@ mod tests {
 
     use super::*;
 
-    /// A clock whose sleeps are never over at once, as those of a runtime are not.
+    /// A clock whose sleeps never complete immediately, like those of a real runtime.
     #[derive(Clone)]
-    struct Still;
+    struct FrozenClock;
 
-    impl Clock for Still {
+    impl Clock for FrozenClock {
         fn now(&self) -> Timestamp {
             Timestamp::from_unix_seconds(0)
         }
@@ -216,7 +222,7 @@ mod tests {
         }
     }
 
-    /// Writes down what it is given, and does nothing of it.
+    /// Records the requested work without running it.
     #[derive(Clone, Default)]
     struct Recorder(Arc<Mutex<Vec<String>>>);
 
@@ -237,13 +243,13 @@ mod tests {
         }
     }
 
-    /// A tick that is due comes before a question that waits, also when the process has only just woken. spec: X-LEASE-02
+    /// A tick that is due is handled before a queued request, even right after the process resumes. spec: X-LEASE-02
     #[test]
     fn time_comes_before_questions() {
         let recorder = Recorder::default();
         let report: Reporter = Arc::new(|_| {});
         let looping = SidecarLoop::new(
-            (recorder.clone(), Still),
+            (recorder.clone(), FrozenClock),
             "pdx".into(),
             PersistedState::default(),
             report,

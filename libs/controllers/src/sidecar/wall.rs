@@ -1,26 +1,27 @@
-//! The wall clock, watched for steps back. Nothing here counts by it but mysqld's event scheduler does: it sleeps until the moment that
-//! it has set itself for its next event, and a clock that goes back an hour would leave the server unguarded for that hour.
+//! Detects backward steps of the wall clock. The sidecar does not use the wall clock for timing, but mysqld's event
+//! scheduler sleeps until the wall-clock time of its next event. A step back of one hour would leave the server
+//! unguarded for that hour.
 
 use std::time::Duration;
 
 use bloodraven_types::{MonotonicTime, Timestamp};
 
-/// Less than this between two looks is the clock's own discipline.
-const STEP: Duration = Duration::from_millis(300);
+/// A smaller difference between two checks is normal clock adjustment, not a step.
+const STEP_THRESHOLD: Duration = Duration::from_millis(300);
 
-/// What the wall clock said at the last look.
+/// Remembers the wall-clock time of the last check.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct WallWatch {
     last: Option<(Timestamp, MonotonicTime)>,
 }
 
 impl WallWatch {
-    /// Whether the wall clock has been stepped back since the last look.
+    /// Records the time and returns whether the wall clock has stepped back since the last check.
     pub(super) fn stepped_back(&mut self, wall: Timestamp, now: MonotonicTime) -> bool {
         let before = self.last.replace((wall, now));
         before.is_some_and(|(wall_before, then)| {
             let expected = wall_before.after(now.since(then));
-            expected.since(wall) > STEP
+            expected.since(wall) > STEP_THRESHOLD
         })
     }
 }
@@ -29,7 +30,7 @@ impl WallWatch {
 mod tests {
     use super::*;
 
-    /// X-LEASE-03: a step back is noticed once; steps ahead, small corrections and long pauses are none.
+    /// X-LEASE-03: a backward step is detected once. Forward steps, small corrections and long pauses are ignored.
     #[test]
     fn a_step_back_is_noticed() {
         let wall = |milliseconds: i64| {

@@ -1,10 +1,10 @@
-//! What the decisions ask for: requests to the store, the peers and the server, each with what came of it as an event.
+//! Runs the state machine's requests against the API server, the peers and MySQL, and turns each result into an event.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::lease::sidecar::{Event, GuardLook, NoLook, ServerLook, Work};
+use bloodraven_failover::lease::sidecar::{Event, GuardProbe, ServerProbe, ServerProbeError, Work};
 use bloodraven_failover::lease::{Input, PeerAnswer, PromiseRecord};
 use bloodraven_ports::{Clock, LeaseError, LeaseStore, LocalDatabase, LocalError, Sidecars};
 use bloodraven_types::group::SiteSpec;
@@ -18,43 +18,45 @@ use super::{Report, Reporter, WorkRunner};
 use crate::common::error_log::ErrorLog;
 use crate::common::time::timeout;
 
-/// What must survive the process: promises and consents, and what a fence has changed. On disk once a call returns.
+/// State that must survive a restart: promises, consents and the settings that a fence changed. A write is on disk when
+/// the call returns.
 pub trait Disk: Clone + Send + Sync + 'static {
-    /// Brings promises and consents to disk. What was written only grows, in whatever order writers come.
+    /// Persists promises and consents. Stored values never decrease, whatever the order of the writers.
     fn keep(&self, record: PromiseRecord) -> impl Future<Output = Result<(), String>> + Send;
 
-    /// Notes that applications are shut out, or no longer.
+    /// Records whether application connections are blocked.
     fn note_closed(&self, closed: bool) -> impl Future<Output = Result<(), String>> + Send;
 
-    /// Notes that commits are to wait for acknowledgements again once applications are let in.
+    /// Records that semi-sync must be enabled again when application connections are unblocked.
     fn note_semi_sync(&self) -> impl Future<Output = Result<(), String>> + Send;
 
-    /// Writes something and removes it again: a site whose sidecar can keep no promise cannot be promoted.
+    /// Writes and removes a test file. A site whose sidecar cannot persist promises cannot be promoted.
     fn test(&self) -> impl Future<Output = Result<(), String>> + Send;
 
-    /// Whether that is noted.
+    /// Whether [`note_semi_sync`](Self::note_semi_sync) has recorded that semi-sync must be enabled again.
     fn semi_sync_was_on(&self) -> bool;
 }
 
-/// What the sidecar's work is done with.
+/// The clients and state that the sidecar's work needs.
 pub struct SidecarContext<V, L, P, F, C> {
     /// The group.
     pub group: GroupKey,
-    /// The server beside the sidecar.
+    /// The local MySQL server.
     pub server: Arc<V>,
     /// The write lease.
     pub leases: L,
     /// The sidecars of other sites.
     pub peers: P,
-    /// What survives the process.
+    /// The state that survives a restart.
     pub file: F,
-    /// Held while applications are shut out or let in: the second has to know what the first has found.
+    /// Serialises blocking and unblocking application connections. Unblocking must see the settings that blocking
+    /// recorded.
     pub shut_out_lock: Arc<Mutex<()>>,
-    /// Time.
+    /// The clock.
     pub clock: C,
-    /// Hears what is done to the server.
+    /// Receives reports of actions taken on the server.
     pub report: Reporter,
-    /// What the log has been told of already.
+    /// Suppresses repeated log lines for the same error.
     pub error_log: ErrorLog,
 }
 
@@ -74,11 +76,11 @@ impl<V, L: Clone, P: Clone, F: Clone, C: Clone> Clone for SidecarContext<V, L, P
     }
 }
 
-/// Work under way; nothing when the loop needs nothing of what comes of it.
+/// Work in progress. Resolves to `None` when the loop does not need the result.
 pub type Running = BoxFuture<'static, Option<Event>>;
 
 impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarContext<V, L, P, F, C> {
-    /// Now, on the clock that includes suspended time.
+    /// The current time, on the clock that includes suspended time.
     fn now(&self) -> MonotonicTime {
         MonotonicTime::new(self.clock.monotonic())
     }
@@ -88,26 +90,26 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
         async move {
             let looked = match this.server.look().await {
                 Ok(look) => {
-                    this.error_log.works(UNSEEN);
-                    Ok(ServerLook {
+                    this.error_log.works(PROBE_FAILED);
+                    Ok(ServerProbe {
                         server_uuid: look.server_uuid,
                         writable: look.writable,
                         offline_mode: look.offline_mode,
-                        guard: GuardLook {
+                        guard: GuardProbe {
                             watches: look.guard_watches,
                             has_fenced: look.guard_has_fenced,
                         },
                     })
                 }
                 Err(error) => {
-                    // The MySQL client has logged a refused login already.
+                    // The MySQL client has already logged the authentication failure.
                     if !matches!(&error, LocalError::Refused { statement, .. } if *statement == LocalError::LOGIN) {
-                        this.error_log.failed(UNSEEN, &error);
+                        this.error_log.failed(PROBE_FAILED, &error);
                     }
                     Err(match error {
-                        LocalError::Gone(_) => NoLook::Gone,
-                        LocalError::Silent(_) => NoLook::Silent,
-                        LocalError::Refused { .. } => NoLook::Refused(error.to_string()),
+                        LocalError::Gone(_) => ServerProbeError::Gone,
+                        LocalError::Silent(_) => ServerProbeError::Silent,
+                        LocalError::Refused { .. } => ServerProbeError::Refused(error.to_string()),
                     })
                 }
             };
@@ -121,10 +123,10 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
         async move {
             Some(Event::Lease(match this.leases.read_lease(&this.group).await {
                 Ok(lease) => {
-                    this.error_log.works(NOT_READ);
+                    this.error_log.works(LEASE_READ_FAILED);
                     Input::Read(lease)
                 }
-                Err(error) => this.no_news(NOT_READ, &error),
+                Err(error) => this.log_lease_error(LEASE_READ_FAILED, &error),
             }))
         }
         .boxed()
@@ -136,7 +138,7 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
             Some(Event::Lease(
                 match this.leases.write_lease(&this.group, over.as_ref(), &content).await {
                     Ok(lease) => {
-                        this.error_log.works(NOT_WRITTEN);
+                        this.error_log.works(LEASE_WRITE_FAILED);
                         Input::Written { sent, lease }
                     }
                     Err(LeaseError::Conflict { .. }) => Input::Conflict,
@@ -144,14 +146,14 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
                         error @ (LeaseError::Refused { .. }
                         | LeaseError::NoAnswer { .. }
                         | LeaseError::Malformed { .. }),
-                    ) => this.no_news(NOT_WRITTEN, &error),
+                    ) => this.log_lease_error(LEASE_WRITE_FAILED, &error),
                 },
             ))
         }
         .boxed()
     }
 
-    fn no_news(&self, what: &str, error: &LeaseError) -> Input {
+    fn log_lease_error(&self, what: &str, error: &LeaseError) -> Input {
         self.error_log.failed(what, error);
         Input::NoNews
     }
@@ -164,8 +166,8 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
                 this.leases.rehearse_lease(&this.group, over.as_ref(), &content)
             );
             let outcome = match (kept, written) {
-                (Err(error), _) => Err(format!("promises cannot be kept: {error}")),
-                // Another writer wrote in between: the path is sound.
+                (Err(error), _) => Err(format!("cannot persist promises: {error}")),
+                // A conflict only means that another writer came first: the lease is still writable.
                 (Ok(()), Ok(()) | Err(LeaseError::Conflict { .. })) => Ok(()),
                 (Ok(()), Err(error)) => Err(format!("the lease cannot be written: {error}")),
             };
@@ -187,7 +189,7 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
         let (this, peers, sent) = (self.clone(), peers.to_vec(), self.now());
         async move {
             let asked = peers.iter().map(|peer| async {
-                let refused = format!("no promise of site {}", peer.name);
+                let refused = format!("cannot get a promise from site {}", peer.name);
                 let answer = match this.peers.promise(&this.group, peer, epoch, duration).await {
                     Ok(_) => {
                         this.error_log.works(&refused);
@@ -215,7 +217,7 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
         let server = Arc::clone(&self.server);
         async move {
             if let Err(error) = server.fence().await {
-                tracing::warn!(%error, "the fence was not taken yet");
+                tracing::warn!(%error, "could not fence the server yet");
             }
             Some(Event::FenceAnswered)
         }
@@ -227,41 +229,42 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
         async move { Some(Event::Guarded(server.guard(seconds).await == Ok(true))) }.boxed()
     }
 
-    /// Tells the guard until when writes are allowed. What is left is counted when the statement is sent.
+    /// Sends the guard the deadline until which writes are allowed. The remaining time is computed when the statement
+    /// is sent.
     fn tell_guard(&self, until: MonotonicTime) -> Running {
         let this = self.clone();
         async move {
-            let told = this.server.tell_guard(until.since(this.now())).await;
-            if let Err(error) = &told {
-                tracing::debug!(%error, "the guard was not told of the lease");
+            let result = this.server.tell_guard(until.since(this.now())).await;
+            if let Err(error) = &result {
+                tracing::debug!(%error, "could not send the lease deadline to the guard");
             }
-            Some(Event::GuardTold(match told {
+            Some(Event::GuardTold(match result {
                 Ok(()) => Some(true),
-                Err(LocalError::Refused { code, .. }) if NOT_PREPARED.contains(&code) => Some(false),
-                // A fence refuses it too, and a lock.
+                Err(LocalError::Refused { code, .. }) if GUARD_NOT_INSTALLED_ERRORS.contains(&code) => Some(false),
+                // A fence or a lock also makes the statement fail, so other errors say nothing about the guard.
                 Err(LocalError::Refused { .. } | LocalError::Gone(_) | LocalError::Silent(_)) => None,
             }))
         }
         .boxed()
     }
 
-    /// Shuts applications out.
+    /// Blocks application connections.
     fn shut_out(&self) -> Running {
         let this = self.clone();
         async move {
             let _held = this.shut_out_lock.lock().await;
-            // Noted before, so that a process which dies in between still lets them in.
-            warn_of(this.file.note_closed(true).await);
+            // Recorded first, so that the next process still unblocks the connections if this one dies in between.
+            warn_if_not_recorded(this.file.note_closed(true).await);
             if let Err(error) = this.shut_out_and_guard().await {
-                tracing::warn!(%error, "applications could not be shut out");
+                tracing::warn!(%error, "could not block application connections");
             }
             None
         }
         .boxed()
     }
 
-    /// Lets applications in again where it was this sidecar that shut them out. The server is read-only by then, and its commits wait
-    /// for acknowledgements as they did before.
+    /// Unblocks application connections that this sidecar blocked, and restores semi-sync. The server is read-only by
+    /// then.
     fn let_in(&self) -> Running {
         let (server, file, shut_out_lock) = (
             Arc::clone(&self.server),
@@ -271,28 +274,29 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
         async move {
             let _held = shut_out_lock.lock().await;
             if let Err(error) = server.let_in(file.semi_sync_was_on()).await {
-                tracing::warn!(%error, "applications could not be let in again");
+                tracing::warn!(%error, "could not unblock application connections");
             }
             None
         }
         .boxed()
     }
 
-    /// Ends the sessions that were there before the fence. Followers have a moment to receive the last writes: their sessions end too.
+    /// Kills the sessions that predate the fence. This includes the replicas' sessions, so the replicas first get a
+    /// moment to receive the last writes.
     fn end_sessions(&self) -> Running {
         let this = self.clone();
         async move {
-            this.clock.sleep(LAST_WRITES).await;
+            this.clock.sleep(REPLICA_GRACE_PERIOD).await;
             let _held = this.shut_out_lock.lock().await;
             if let Err(error) = this.server.end_sessions().await {
-                tracing::warn!(%error, "the sessions of applications could not be ended");
+                tracing::warn!(%error, "could not kill application sessions");
             }
             None
         }
         .boxed()
     }
 
-    /// Lets the guard's event be due again after the wall clock was stepped back.
+    /// Reschedules the guard's event after the wall clock stepped back.
     fn restart_events(&self) -> Running {
         let server = Arc::clone(&self.server);
         async move { Some(Event::EventsRestarted(server.restart_events().await.is_ok())) }.boxed()
@@ -304,7 +308,7 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
             match file.note_closed(false).await {
                 Ok(()) => Some(Event::NotedOpen),
                 Err(error) => {
-                    tracing::warn!(error, "letting applications in could not be noted");
+                    tracing::warn!(error, "could not record that application connections are unblocked");
                     None
                 }
             }
@@ -312,21 +316,21 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
         .boxed()
     }
 
-    /// To disk, then to the peer or controller that asked.
+    /// Persists the record, then replies to the peer or controller, if there is one.
     fn keep(&self, record: PromiseRecord, answer: Option<Answering>) -> Running {
         let file = self.file.clone();
         async move {
             let kept = file.keep(record).await;
             if let Err(error) = &kept {
-                tracing::warn!(error, "promises cannot be kept on disk");
+                tracing::warn!(error, "cannot persist promises");
             }
-            if let Some((made, answer)) = answer {
-                let said = kept.map_or_else(
-                    |error| SidecarAnswer::Refused(format!("promises cannot be kept: {error}")),
-                    |()| made,
+            if let Some((reply, answer)) = answer {
+                let result = kept.map_or_else(
+                    |error| SidecarAnswer::Refused(format!("cannot persist promises: {error}")),
+                    |()| reply,
                 );
-                // A peer or controller that has stopped waiting takes no answer.
-                let _ = answer.send(said);
+                // The send fails only if the peer or controller has stopped waiting.
+                let _ = answer.send(result);
             }
             None
         }
@@ -338,16 +342,16 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
         async { None }.boxed()
     }
 
-    /// Shuts applications out, and lets the commits go that wait for acknowledgements.
+    /// Blocks application connections and releases the commits that wait for acknowledgements.
     ///
-    /// `offline_mode` leaves administrators alone, and this account sees no session but its own. So the guard comes first: it ends the
-    /// session of any administrator who still writes. Commits that were let go before that would be told to be durable, with no other site
-    /// that has them.
+    /// `offline_mode` does not disconnect administrators, and this account can see only its own sessions. The guard
+    /// therefore acts first and kills any administrator session that is still writing. A commit released before that
+    /// would be reported to its client as durable although no other site has it.
     async fn shut_out_and_guard(&self) -> Result<(), LocalError> {
-        // While a fence is under way the guard answers late: applications are shut out meanwhile.
+        // The guard responds slowly while a fence is in progress, so block applications concurrently.
         let (shut_out, guard) = futures::join!(self.shut_out_first(), self.server.let_guard_fence());
         if let Err(error) = guard {
-            tracing::warn!(%error, "the guard could not be asked to fence as well");
+            tracing::warn!(%error, "could not ask the guard to fence the server too");
         }
         shut_out
     }
@@ -356,27 +360,27 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
         let Some(semi_sync) = self.server.shut_out().await? else {
             return Ok(());
         };
-        if timeout(&self.clock, GUARD_ACTS, self.guard_fences()).await == Some(true) {
+        if timeout(&self.clock, GUARD_FENCE_TIMEOUT, self.wait_for_guard_fence()).await == Some(true) {
             (self.report)(Report::LetGo(semi_sync.waiting));
             return Ok(());
         }
-        // Noted whatever becomes of the statement: the server may carry it out although its answer never arrives.
+        // Recorded whatever the statement's result: the server may execute it even if the response is lost.
         let noted = async {
             if semi_sync.enabled {
-                warn_of(self.file.note_semi_sync().await);
+                warn_if_not_recorded(self.file.note_semi_sync().await);
             }
         };
         let (let_go, ()) = futures::join!(self.server.let_commits_go(), noted);
         let_go.map(|()| (self.report)(Report::LetGo(semi_sync.waiting)))
     }
 
-    /// Waits until the server is fenced. False at once where no guard watches.
-    async fn guard_fences(&self) -> bool {
+    /// Waits until the server is fenced. Returns `false` immediately if no guard is running.
+    async fn wait_for_guard_fence(&self) -> bool {
         loop {
             match self.server.look().await {
                 Ok(look) if !look.writable => return true,
                 Ok(look) if !look.guard_watches => return false,
-                Ok(_) | Err(_) => self.clock.sleep(LOOK_AGAIN).await,
+                Ok(_) | Err(_) => self.clock.sleep(GUARD_POLL_INTERVAL).await,
             }
         }
     }
@@ -413,25 +417,27 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> WorkRunner
     }
 }
 
-/// An answer, and where it goes.
+/// A reply and the channel to send it on.
 pub type Answering = (SidecarAnswer, oneshot::Sender<SidecarAnswer>);
 
-fn warn_of(noted: Result<(), String>) {
+fn warn_if_not_recorded(noted: Result<(), String>) {
     if let Err(error) = noted {
-        tracing::warn!(error, "shutting applications out could not be noted");
+        tracing::warn!(error, "could not record that application connections are blocked");
     }
 }
 
-/// What the log says while something fails that is tried again and again.
-const UNSEEN: &str = "the server was not seen";
-const NOT_READ: &str = "no news of the lease: it cannot be read";
-const NOT_WRITTEN: &str = "no news of the lease: it cannot be renewed";
-const NOT_PROMOTABLE: &str = "the site could not be made primary";
-/// What a server answers on which the guard's table or the account's rights on it are missing: no such schema or table, access denied.
-const NOT_PREPARED: [u16; 5] = [1044, 1049, 1142, 1146, 1227];
-/// How long the guard has to end an administrator who still writes, before commits go without it. It looks five times a second.
-const GUARD_ACTS: Duration = Duration::from_millis(600);
-/// How long followers have to receive what was written before a fence.
-const LAST_WRITES: Duration = Duration::from_millis(300);
-/// Between two looks at what the guard has done.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+/// Log messages for operations that are retried continuously.
+const PROBE_FAILED: &str = "cannot probe the local server";
+const LEASE_READ_FAILED: &str = "cannot read the write lease";
+const LEASE_WRITE_FAILED: &str = "cannot renew the write lease";
+const NOT_PROMOTABLE: &str = "the site cannot be promoted";
+/// MySQL errors that mean the guard's table, or the account's privileges on it, are missing: unknown schema, unknown
+/// table, access denied.
+const GUARD_NOT_INSTALLED_ERRORS: [u16; 5] = [1044, 1049, 1142, 1146, 1227];
+/// How long the guard gets to kill administrator sessions that are still writing, before commits are released anyway.
+/// The guard checks five times a second.
+const GUARD_FENCE_TIMEOUT: Duration = Duration::from_millis(600);
+/// How long replicas get to receive the writes that preceded a fence.
+const REPLICA_GRACE_PERIOD: Duration = Duration::from_millis(300);
+/// How often the server is probed while waiting for the guard to fence it.
+const GUARD_POLL_INTERVAL: Duration = Duration::from_millis(20);

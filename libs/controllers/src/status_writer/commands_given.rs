@@ -1,16 +1,17 @@
-//! When a record's commands were last given, and under which number they are given again.
+//! Tracks when a record's commands were last issued, and chooses the attempt number for a resend.
 //!
-//! A message with a number that was used before is taken for a copy and reaches no program. A record writer does not know what its
-//! predecessor has used, so the numbers of repeats are not counted: they are drawn from the wall clock, as those of facts are.
+//! A message that reuses an attempt number is dropped as a duplicate and reaches no controller. A record writer does
+//! not know which numbers its predecessor used, so resends take theirs from the wall clock instead of a counter, as
+//! facts do.
 
 use std::time::Duration;
 
 use bloodraven_types::{RunRef, Timestamp};
 
-/// The attempt of commands that are given right after their record's commit, and at no other time.
-pub(super) const FIRST: u64 = 1;
+/// The attempt number of commands issued right after their record's commit, and at no other time.
+pub(super) const FIRST_ATTEMPT: u64 = 1;
 
-/// What was last given.
+/// The commands that were issued last.
 #[derive(Debug, Default)]
 pub(super) struct Given {
     about: Option<RunRef>,
@@ -19,8 +20,8 @@ pub(super) struct Given {
 }
 
 impl Given {
-    /// Commands were given, at this monotonic time.
-    pub(super) fn note(&mut self, about: RunRef, attempt: u64, at: Duration) {
+    /// Records that commands were issued at the monotonic time `at`.
+    pub(super) fn record_issued(&mut self, about: RunRef, attempt: u64, at: Duration) {
         *self = Self {
             about: Some(about),
             attempt,
@@ -28,8 +29,9 @@ impl Given {
         };
     }
 
-    /// The number for giving the commands of this state again; none while they were given less than `interval` ago.
-    pub(super) fn again(
+    /// The attempt number for resending this revision's commands, or `None` if they were issued less than `interval`
+    /// ago.
+    pub(super) fn next_attempt(
         &self,
         about: Option<&RunRef>,
         interval: Duration,
@@ -41,7 +43,7 @@ impl Given {
             return None;
         }
         let drawn = u64::try_from(now.inner().as_millisecond()).unwrap_or_default();
-        let last = if same { self.attempt } else { FIRST };
+        let last = if same { self.attempt } else { FIRST_ATTEMPT };
         Some(drawn.max(last.saturating_add(1)))
     }
 }
@@ -50,25 +52,29 @@ impl Given {
 mod tests {
     use super::*;
 
-    /// Reminders come at their interval, and no two numbers are the same, whichever of several processes gives them, and also while the
-    /// wall clock stands still. spec: PF-DUR-12
+    /// Resends follow their interval, and no attempt number repeats, even across processes or while the wall clock is
+    /// frozen.
+    /// spec: PF-DUR-12
     #[test]
     fn no_number_is_given_twice() {
         let (interval, mut monotonic) = (Duration::from_secs(2), Duration::from_secs(7));
         let begin = Timestamp::from_unix_seconds(1_776_695_520);
-        let mut numbers = vec![FIRST];
+        let mut numbers = vec![FIRST_ATTEMPT];
         for _process in 0..3 {
             let mut given = Given::default();
             for _ in 0..3 {
                 let attempt = given
-                    .again(None, Duration::ZERO, begin.after(monotonic), monotonic)
+                    .next_attempt(None, Duration::ZERO, begin.after(monotonic), monotonic)
                     .unwrap();
                 numbers.push(attempt);
                 given.about = None;
                 given.attempt = attempt;
                 given.at = monotonic;
-                assert_eq!(given.again(None, interval, begin.after(monotonic), monotonic), None);
-                let stood_still = given.again(None, Duration::ZERO, begin, monotonic);
+                assert_eq!(
+                    given.next_attempt(None, interval, begin.after(monotonic), monotonic),
+                    None
+                );
+                let stood_still = given.next_attempt(None, Duration::ZERO, begin, monotonic);
                 assert!(stood_still > Some(attempt));
                 monotonic += interval;
             }

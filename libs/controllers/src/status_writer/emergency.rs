@@ -1,11 +1,11 @@
-//! The writer of `status.emergency`: it works as the planned record's does, for the other kind of run.
+//! The writer of `status.emergency`. It works like the writer of the planned failover's record.
 //!
 //! ```text
-//! fact / tick ─► emergency::step(object, input, now) ─► conditioned write ─► commands, record, events
+//! fact / tick ─► emergency::step(object, input, now) ─► conditional write ─► commands, record, events
 //! ```
 //!
-//! The two record writers of a group work on one object and condition every write on its version, so that one of two writes that meet is
-//! made again against what the other one left.
+//! A group's two record writers share one object and make every write conditional on its version. When two writes
+//! conflict, the loser is recomputed against the winner's result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,16 +17,16 @@ use bloodraven_types::{Fact, Group, GroupKey, RunRef};
 
 use super::record::{Handled, Kind, Listener, Record, is_about};
 
-/// An input makes one write; what is more are conflicts with other writers.
+/// An input causes one write; further attempts are due to conflicts with other writers.
 const ATTEMPTS_PER_PASS: u32 = 12;
 
-/// Writes the emergency record of one group. One such writer a group handles one input at a time.
+/// Writes the emergency failover record of one group, one input at a time.
 pub struct EmergencyWriter<S: GroupStore, B: Bus, C: Clock> {
     record: Record<S, B, C>,
 }
 
 impl<S: GroupStore, B: Bus, C: Clock> EmergencyWriter<S, B, C> {
-    /// A writer that knows nothing yet.
+    /// Creates a writer that has not read the group yet.
     pub fn new(store: S, bus: B, clock: C, key: GroupKey, listener: Listener) -> Self {
         Self {
             record: Record::new(Kind::Emergency, (store, bus, clock), key, listener),
@@ -38,37 +38,38 @@ impl<S: GroupStore, B: Bus, C: Clock> EmergencyWriter<S, B, C> {
         self.record.known.as_deref()
     }
 
-    /// The object was changed, and this is what it is now, or was a moment ago.
+    /// Stores a version of the group from the watch, which may be slightly stale.
     pub fn changed(&mut self, group: Arc<Group>) {
         self.record.known = Some(group);
     }
 
-    /// Takes a fact in. A fact about another object, another run, or a state that the record has not reached is dropped.
+    /// Processes a fact. Drops a fact about another object, another run, or a revision that the record has not reached.
     pub async fn fact(&mut self, about: &RunRef, fact: Fact) -> Handled {
         let begins = matches!(fact, Fact::PrimaryLost(_));
         let name = fact.name();
         let Some(input) = Input::from_fact(about.run_id, fact) else {
             return Handled::Done;
         };
-        // The record may be a step ahead of what is known here, so the object is read.
-        let group = match self.record.read_anew().await {
+        // The record may be one step ahead of the cached version, so read the object.
+        let group = match self.record.read_uncached().await {
             Ok(group) => group,
             Err(handled) => return handled,
         };
-        // Each taking of the claim begins an epoch: a loss from before one has been dealt with, or is told again if it lasts.
+        // Each acquisition of the claim starts an epoch. A loss from an earlier epoch has been handled, or is reported
+        // again if it persists.
         let belongs = if begins {
             group.uid == about.uid && group.epoch() == about.epoch
         } else {
             is_about(RunRef::of_emergency(&group), about)
         };
         if !belongs {
-            tracing::debug!(group = %self.record.key, run = %about.run_id, revision = %about.revision, fact = name, "a fact that is not about the emergency's record is dropped");
+            tracing::debug!(group = %self.record.key, run = %about.run_id, revision = %about.revision, fact = name, "dropped a fact that does not match the emergency failover's record");
             return Handled::Done;
         }
         self.feed(input).await
     }
 
-    /// Takes an input in.
+    /// Processes an input.
     pub async fn feed(&mut self, input: Input) -> Handled {
         for _ in 0..ATTEMPTS_PER_PASS {
             let group = match self.record.read().await {
@@ -78,31 +79,31 @@ impl<S: GroupStore, B: Bus, C: Clock> EmergencyWriter<S, B, C> {
             let step = match step(&group, input.clone(), self.record.clock.now()) {
                 Ok(Verdict::Write(step)) => step,
                 Ok(Verdict::Nothing(effects)) => {
-                    self.record.say(&group, &effects).await;
+                    self.record.emit_effects(&group, &effects).await;
                     return Handled::Done;
                 }
                 Err(illegal) => {
-                    tracing::debug!(group = %self.record.key, %illegal, "an input without a place is dropped");
+                    tracing::debug!(group = %self.record.key, %illegal, "dropped an input that is not valid in the current phase");
                     return Handled::Done;
                 }
             };
             match self.record.commit(&group, &step.write).await {
                 Ok(Some(committed)) => {
-                    // The commands first, since no site takes writes meanwhile.
-                    self.record.give(&committed).await;
+                    // Issue the commands first, because the write outage is in progress.
+                    self.record.issue_commands(&committed).await;
                     self.record.announce(&committed, &step.effects).await;
                     self.record.known = Some(Arc::new(committed));
                     return Handled::Done;
                 }
-                // Another writer was there first: the same input meets the object as it is now.
+                // Another writer won. Apply the same input to the current object.
                 Ok(None) => {}
                 Err(handled) => return handled,
             }
         }
-        Handled::Later("the emergency's record met another writer at every attempt".to_owned())
+        Handled::Later("every write of the emergency failover's record conflicted with another writer".to_owned())
     }
 
-    /// Gives the record's commands again, under a number of their own, when they were given more than `interval` ago.
+    /// Resends the record's commands with a new attempt number, if they were issued more than `interval` ago.
     pub async fn remind(&mut self, interval: Duration) {
         self.record.remind(interval).await;
     }

@@ -1,10 +1,12 @@
-//! The loop that keeps one group's records: facts, changes of the object, signs of life, and a timer, one at a time.
+//! The loop that maintains one group's records. It handles facts, object changes, liveness replies and timer ticks, one
+//! at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bloodraven_failover::ownership::claim;
 use bloodraven_failover::planned::absence::Manager;
-use bloodraven_failover::{Input, claim, emergency, needs_attention};
+use bloodraven_failover::{Input, emergency, needs_attention};
 use bloodraven_ports::{Actor, Bus, Clock, GroupStore, PresenceReply};
 use bloodraven_types::{EmergencyFailover, Fact, Group, GroupKey, Phase, RunRef};
 use futures::future::BoxFuture;
@@ -12,58 +14,58 @@ use futures::stream::{Stream, StreamExt};
 use futures::{FutureExt, select_biased};
 
 use super::emergency::EmergencyWriter;
-use super::record_writer::{Handled, Listener, Looks, PendingFacts, RecordWriter};
+use super::record_writer::{Handled, Listener, PendingFacts, RecordWriter, SiteProber};
 use crate::common::commands::Receipt;
 
-/// How often a live run's deadlines are looked at.
-const TICK: Duration = Duration::from_millis(500);
-/// How long commands may go unanswered before they are given again.
-const REMINDER: Duration = Duration::from_secs(2);
-/// When a fact that could not be taken in comes again.
-const RETRY: Duration = Duration::from_millis(500);
-/// How often the topology manager is asked for a sign of life.
-const SIGNS: Duration = Duration::from_secs(2);
-/// How long the topology manager may need to look at a server: a request waits for it, no run does.
-pub const LOOK: Duration = Duration::from_secs(1);
+/// How often a live run's deadlines are checked.
+const TICK_INTERVAL: Duration = Duration::from_millis(500);
+/// How long commands may go unanswered before they are resent.
+const RESEND_INTERVAL: Duration = Duration::from_secs(2);
+/// Delay before a fact that could not be processed is redelivered.
+const REDELIVERY_DELAY: Duration = Duration::from_millis(500);
+/// How often the topology manager's liveness is checked.
+const LIVENESS_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the topology manager may take to probe a server. Only a request waits for this, never a running failover.
+pub const SITE_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A message that can be put off.
+/// A message that can be postponed.
 pub trait LaterReceipt: Receipt {
-    /// The message is to come again after `delay`.
+    /// Asks for the message to be redelivered after `delay`.
     fn later(self, delay: Duration);
 }
 
-/// What reaches the records of one group.
+/// An input to one group's record loop.
 pub enum RecordInput<R> {
-    /// A fact was told.
+    /// A fact was reported.
     Fact {
-        /// What it speaks of.
+        /// The run and revision that the fact belongs to.
         about: RunRef,
         /// The fact.
         fact: Box<Fact>,
-        /// Acknowledges it, or puts it off.
+        /// Acknowledges or postpones the fact.
         receipt: R,
     },
     /// The object changed.
     Changed(Arc<Group>),
-    /// The object was deleted, as the watch says.
+    /// The watch reported that the object was deleted.
     Deleted,
     /// The object cannot be read.
     Unreadable(String),
 }
 
-/// What became of a fact, for the metrics.
+/// The outcome of a fact message, for the metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FactResult {
-    /// It was taken in, or had no place any more.
+    /// The fact was processed, or no longer applied.
     Handled,
-    /// It could not be taken in; it comes again.
+    /// The fact could not be processed and will be redelivered.
     Failed,
 }
 
-/// Hears of each fact's result.
+/// A callback that counts each fact's result.
 pub type FactCounter<'a> = &'a (dyn Fn(&'static str, FactResult) + Send + Sync);
 
-/// The records of one group: a planned failover's and an emergency's. One process handles one input at a time.
+/// The planned and emergency failover records of one group. One process handles one input at a time.
 pub struct GroupRecords<S: GroupStore, B: Bus, C: Clock> {
     planned: RecordWriter<S, B, C>,
     emergencies: EmergencyWriter<S, B, C>,
@@ -73,7 +75,7 @@ pub struct GroupRecords<S: GroupStore, B: Bus, C: Clock> {
 }
 
 impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
-    /// Records of which nothing is known yet. `listener` hears each effect after its commit.
+    /// Creates the writers for a group that has not been read yet. `listener` receives each effect after its commit.
     pub fn new((store, bus, clock): (S, B, C), key: GroupKey, listener: Listener) -> Self {
         let emergencies = EmergencyWriter::new(
             store.clone(),
@@ -91,58 +93,58 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
         }
     }
 
-    /// Has the facts told that wait while a record is being written.
+    /// Gives the planned record's writer access to the facts that are queued during a write.
     #[must_use]
     pub fn with_pending_facts(mut self, pending: PendingFacts) -> Self {
         self.planned = self.planned.with_pending_facts(pending);
         self
     }
 
-    /// Has servers looked at by a program that reaches them.
+    /// Sets the callback that probes servers through a controller that can reach them.
     #[must_use]
-    pub fn looking(mut self, looks: Looks) -> Self {
-        self.planned = self.planned.looking(looks);
+    pub fn with_site_prober(mut self, prober: SiteProber) -> Self {
+        self.planned = self.planned.with_site_prober(prober);
         self
     }
 
-    /// Keeps the records until the group is gone or `heard` ends.
+    /// Maintains the records until the group is deleted or `input` ends.
     pub async fn run<R: LaterReceipt>(
         mut self,
-        heard: impl Stream<Item = RecordInput<R>> + Send,
+        input: impl Stream<Item = RecordInput<R>> + Send,
         count: FactCounter<'_>,
     ) {
-        let mut heard = std::pin::pin!(heard.fuse());
+        let mut input = std::pin::pin!(input.fuse());
         let mut timer = pause(self.clock.clone(), Duration::ZERO).fuse();
-        // Asked aside, so that no silence delays a fact.
-        let mut sign = self.sign_of_life().fuse();
+        // Checked concurrently, so that an unresponsive manager does not delay a fact.
+        let mut liveness = self.check_manager_liveness().fuse();
         loop {
             let gone = select_biased! {
-                next = heard.next() => match next {
-                    Some(heard) => Box::pin(self.hear(heard, count)).await,
+                next = input.next() => match next {
+                    Some(input) => Box::pin(self.handle_input(input, count)).await,
                     None => break,
                 },
-                manager = sign => {
-                    sign = self.sign_of_life().fuse();
-                    self.manager_heard(manager).await
+                manager = liveness => {
+                    liveness = self.check_manager_liveness().fuse();
+                    self.handle_manager_liveness(manager).await
                 }
                 () = timer => {
                     let gone = Box::pin(self.tick()).await;
-                    timer = pause(self.clock.clone(), TICK).fuse();
+                    timer = pause(self.clock.clone(), TICK_INTERVAL).fuse();
                     gone
                 }
             };
             if gone {
-                tracing::info!(group = %self.key, "the group is gone; its record is no longer kept");
+                tracing::info!(group = %self.key, "the group was deleted; stopping its record writer");
                 break;
             }
         }
     }
 
-    /// After a while, what the group's topology manager says of itself.
-    fn sign_of_life(&self) -> BoxFuture<'static, Manager> {
+    /// Waits one interval, then asks the group's topology manager for its state.
+    fn check_manager_liveness(&self) -> BoxFuture<'static, Manager> {
         let (bus, clock, key) = (self.bus.clone(), self.clock.clone(), self.key.clone());
         async move {
-            clock.sleep(SIGNS).await;
+            clock.sleep(LIVENESS_INTERVAL).await;
             match bus.sign_of_life(Actor::TopologyManager(&key)).await {
                 PresenceReply::Ready(_) => Manager::Ready,
                 PresenceReply::NotReady => Manager::NotReady,
@@ -152,20 +154,20 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
         .boxed()
     }
 
-    /// Whether the group is gone. A sign that cannot be taken in now is asked for again.
-    async fn manager_heard(&mut self, manager: Manager) -> bool {
+    /// Returns whether the group was deleted. A reply that cannot be processed now is superseded by the next check.
+    async fn handle_manager_liveness(&mut self, manager: Manager) -> bool {
         let known = self.planned.known();
         let live = known.is_some_and(|group| claim::live_run(group).is_some());
         live && self.planned.manager(manager).await == Handled::Gone
     }
 
-    /// Whether the group is gone.
-    async fn hear<R: LaterReceipt>(&mut self, heard: RecordInput<R>, count: FactCounter<'_>) -> bool {
-        match heard {
+    /// Handles one input, and returns whether the group was deleted.
+    async fn handle_input<R: LaterReceipt>(&mut self, input: RecordInput<R>, count: FactCounter<'_>) -> bool {
+        match input {
             RecordInput::Fact { about, fact, receipt } => {
                 let name = fact.name();
                 let handled = self.fact(&about, *fact).await;
-                settle(receipt, (name, handled), count)
+                acknowledge(receipt, (name, handled), count)
             }
             RecordInput::Changed(group) => {
                 self.planned.changed(&group);
@@ -177,19 +179,19 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
                 self.planned.summarise().await;
                 handled == Handled::Gone
             }
-            // A deletion may be the watch's view of a group that was made again: the read decides.
+            // The group may have been recreated since the watch saw the deletion, so an uncached read decides.
             RecordInput::Deleted => self.planned.fresh(Input::Tick).await == Handled::Gone,
             RecordInput::Unreadable(problem) => {
-                tracing::warn!(group = %self.key, problem, "a group cannot be read; its run waits");
+                tracing::warn!(group = %self.key, problem, "cannot parse the group; its failover is paused");
                 false
             }
         }
     }
 
     async fn fact(&mut self, about: &RunRef, fact: Fact) -> Handled {
-        // A lost primary is told every second.
+        // A lost primary is reported every second, which would flood the log.
         if !matches!(fact, Fact::PrimaryLost(_)) {
-            tracing::info!(group = %about.group, run = %about.run_id, revision = %about.revision, fact = fact.name(), "a fact is told");
+            tracing::info!(group = %about.group, run = %about.run_id, revision = %about.revision, fact = fact.name(), "received a fact");
         }
         if !fact.is_of_emergency() {
             return self.planned.fact(about, fact).await;
@@ -201,7 +203,8 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
         handled
     }
 
-    /// Deadlines and reminders of live runs, and what ended ones have left. Whether the group is gone. A group at rest costs nothing here.
+    /// Checks the deadlines of live runs, resends their commands, and cleans up after ended runs. Returns whether the
+    /// group was deleted. An idle group costs nothing here.
     async fn tick(&mut self) -> bool {
         self.planned.lapse_claim().await;
         self.planned.summarise().await;
@@ -217,13 +220,13 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
         match handled {
             Handled::Gone => return true,
             Handled::Later(detail) if run.is_none_or(|run| run.phase.needs_claim()) => {
-                let requeue_after = format!("{TICK:?}");
+                let requeue_after = format!("{TICK_INTERVAL:?}");
                 tracing::warn!(group = %self.key, detail, requeueAfter = requeue_after, "reconcile failed while a planned failover is in flight; retrying on the planned-failover cadence");
             }
             Handled::Later(_) | Handled::Done => {}
         }
         if run.is_some_and(|run| run.phase != Phase::Deferred) {
-            self.planned.remind(REMINDER).await;
+            self.planned.remind(RESEND_INTERVAL).await;
         }
         false
     }
@@ -240,7 +243,7 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
         if self.emergencies.feed(emergency::Input::Tick).await == Handled::Gone {
             return true;
         }
-        self.emergencies.remind(REMINDER).await;
+        self.emergencies.remind(RESEND_INTERVAL).await;
         false
     }
 }
@@ -249,8 +252,8 @@ fn pause<C: Clock>(clock: C, duration: Duration) -> BoxFuture<'static, ()> {
     async move { clock.sleep(duration).await }.boxed()
 }
 
-/// Whether the group is gone.
-fn settle<R: LaterReceipt>(receipt: R, (name, handled): (&'static str, Handled), count: FactCounter<'_>) -> bool {
+/// Acknowledges or postpones a fact, and returns whether the group was deleted.
+fn acknowledge<R: LaterReceipt>(receipt: R, (name, handled): (&'static str, Handled), count: FactCounter<'_>) -> bool {
     match handled {
         Handled::Done => {
             count(name, FactResult::Handled);
@@ -258,9 +261,9 @@ fn settle<R: LaterReceipt>(receipt: R, (name, handled): (&'static str, Handled),
             false
         }
         Handled::Later(detail) => {
-            tracing::warn!(fact = name, detail, "a fact could not be taken in; it comes again");
+            tracing::warn!(fact = name, detail, "cannot process a fact; it will be redelivered");
             count(name, FactResult::Failed);
-            receipt.later(RETRY);
+            receipt.later(REDELIVERY_DELAY);
             false
         }
         Handled::Gone => {

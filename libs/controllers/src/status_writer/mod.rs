@@ -1,4 +1,4 @@
-//! The status writer: the only program that writes a run's record, and gives its commands.
+//! The status writer: the only controller that writes a run's record and issues its commands.
 
 mod commands_given;
 pub mod emergency;

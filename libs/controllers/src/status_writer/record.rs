@@ -1,5 +1,5 @@
-//! What the two record writers of a group do alike: they write over exactly the object that was read, settle a write whose outcome is not
-//! known, and only after the commit give the record's commands and tell of it.
+//! Logic shared by a group's two record writers. Each write is conditional on the version that was read, a write with
+//! an unknown outcome is settled, and commands and announcements follow only after the commit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,31 +9,31 @@ use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
 use bloodraven_types::command::Command;
 use bloodraven_types::{Group, GroupKey, RunRef};
 
-use super::commands_given::{FIRST, Given};
+use super::commands_given::{FIRST_ATTEMPT, Given};
 use super::settle::{Settled, settle};
 
-/// Hears every effect after its commit: the program makes metrics and log lines of it.
+/// Receives every effect after its commit, to turn it into metrics and log lines.
 pub type Listener = Arc<dyn Fn(&Group, &Effect) + Send + Sync>;
 
-/// What became of an input.
+/// The result of handling an input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Handled {
-    /// It is taken in, or has no place any more: acknowledge it.
+    /// The input was processed or no longer applies; acknowledge it.
     Done,
-    /// It could not be taken in now: the message is to come again.
+    /// The input could not be processed now; the message should be redelivered.
     Later(String),
-    /// The group is gone.
+    /// The group was deleted.
     Gone,
 }
 
-/// Whose record it is.
+/// The kind of run that a record belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Planned,
     Emergency,
 }
 
-/// One record of a group's object, as its writer knows it.
+/// One record of a group, as known to its writer.
 pub(super) struct Record<S: GroupStore, B: Bus, C: Clock> {
     kind: Kind,
     pub(super) store: S,
@@ -41,9 +41,9 @@ pub(super) struct Record<S: GroupStore, B: Bus, C: Clock> {
     pub(super) clock: C,
     pub(super) key: GroupKey,
     pub(super) listener: Listener,
-    /// The object as it was last read or committed. Never proof: every write is conditioned on its version.
+    /// The object as last read or committed. It may be stale, so every write is conditional on its version.
     pub(super) known: Option<Arc<Group>>,
-    /// When the present commands were last given.
+    /// When the current commands were last issued.
     given: Given,
 }
 
@@ -61,16 +61,16 @@ impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
         }
     }
 
-    /// The object as it was last read or committed, or as it is now when nothing is known. The planned record's writer has a `read` of its
-    /// own, which looks at what is new on the object.
+    /// The cached object, or a fresh read if there is none. The planned record's writer has its own `read`, which also
+    /// inspects each fresh read.
     pub(super) async fn read(&mut self) -> Result<Arc<Group>, Handled> {
         match &self.known {
             Some(known) => Ok(Arc::clone(known)),
-            None => self.read_anew().await,
+            None => self.read_uncached().await,
         }
     }
 
-    pub(super) async fn read_anew(&mut self) -> Result<Arc<Group>, Handled> {
+    pub(super) async fn read_uncached(&mut self) -> Result<Arc<Group>, Handled> {
         match self.store.get(&self.key).await {
             Ok(group) => {
                 let group = Arc::new(group);
@@ -82,7 +82,8 @@ impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
         }
     }
 
-    /// One write over exactly `group`. `None` is a proven miss: the object is to be read again, unless it is known already.
+    /// Makes one write, conditional on the version of `group`. `None` means that the write is proven not to have
+    /// committed; the object must then be read again, unless settling has already cached it.
     pub(super) async fn commit(&mut self, group: &Group, write: &Write) -> Result<Option<Group>, Handled> {
         let written = match write {
             Write::Status(status) => self.store.write_status(group, status).await,
@@ -116,9 +117,9 @@ impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
             }
             error @ (StoreError::Refused { .. } | StoreError::Malformed { .. }) => {
                 match self.kind {
-                    Kind::Planned => tracing::warn!(group = %group.key, %error, "the record cannot be written"),
+                    Kind::Planned => tracing::warn!(group = %group.key, %error, "cannot write the failover record"),
                     Kind::Emergency => {
-                        tracing::warn!(group = %group.key, %error, "the emergency's record cannot be written");
+                        tracing::warn!(group = %group.key, %error, "cannot write the emergency failover record");
                     }
                 }
                 Err(Handled::Later(error.to_string()))
@@ -126,19 +127,20 @@ impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
         }
     }
 
-    /// Tells of a committed record, after its commands: those are on the write-outage path.
+    /// Announces a committed record and emits its effects. Call this after issuing the commands, which are on the
+    /// write-outage path.
     pub(super) async fn announce(&self, committed: &Group, effects: &[Effect]) {
         let announced = match self.kind {
             Kind::Planned => self.bus.announce(committed).await,
             Kind::Emergency => self.bus.announce_emergency(committed).await,
         };
         if let Err(error) = announced {
-            tracing::debug!(group = %self.key, %error, "the record was not announced");
+            tracing::debug!(group = %self.key, %error, "cannot announce the record");
         }
-        self.say(committed, effects).await;
+        self.emit_effects(committed, effects).await;
     }
 
-    pub(super) async fn say(&self, group: &Group, effects: &[Effect]) {
+    pub(super) async fn emit_effects(&self, group: &Group, effects: &[Effect]) {
         for effect in effects {
             (self.listener)(group, effect);
             if let Effect::Event { reason, message } = effect {
@@ -147,28 +149,32 @@ impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
         }
     }
 
-    /// Gives the record's commands right after its commit. Programs take these for commands that no earlier process can have carried out.
-    pub(super) async fn give(&mut self, committed: &Group) {
-        self.give_as(committed, FIRST).await;
+    /// Issues the record's commands right after its commit. Controllers assume that no earlier process can have
+    /// executed these.
+    pub(super) async fn issue_commands(&mut self, committed: &Group) {
+        self.issue_attempt(committed, FIRST_ATTEMPT).await;
     }
 
-    /// Gives the record's commands again, under a number of their own, when they were given more than `interval` ago.
+    /// Resends the record's commands with a new attempt number, if they were issued more than `interval` ago.
     pub(super) async fn remind(&mut self, interval: Duration) {
         let Some(group) = self.known.clone() else { return };
         let (now, monotonic) = (self.clock.now(), self.clock.monotonic());
-        if let Some(attempt) = self.given.again(self.about(&group).as_ref(), interval, now, monotonic) {
-            self.give_as(&group, attempt).await;
+        if let Some(attempt) = self
+            .given
+            .next_attempt(self.about(&group).as_ref(), interval, now, monotonic)
+        {
+            self.issue_attempt(&group, attempt).await;
         }
     }
 
-    async fn give_as(&mut self, group: &Group, attempt: u64) {
+    async fn issue_attempt(&mut self, group: &Group, attempt: u64) {
         let Some(about) = self.about(group) else { return };
         for command in self.commands(group) {
             if let Err(error) = self.bus.give(&about, attempt, command).await {
-                tracing::warn!(group = %self.key, %error, "a command was not handed to the bus; it is given again");
+                tracing::warn!(group = %self.key, %error, "cannot publish a command to the bus; it will be resent");
             }
         }
-        self.given.note(about, attempt, self.clock.monotonic());
+        self.given.record_issued(about, attempt, self.clock.monotonic());
     }
 
     fn about(&self, group: &Group) -> Option<RunRef> {
@@ -186,7 +192,7 @@ impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
     }
 }
 
-/// Whether a fact is about this record, under its present claim, and not ahead of it.
+/// Whether a fact belongs to this record and its current claim, and is not ahead of its revision.
 pub(super) fn is_about(record: Option<RunRef>, about: &RunRef) -> bool {
     record.is_some_and(|record| {
         record.uid == about.uid

@@ -1,7 +1,8 @@
-//! The record writer: feeds facts to the decisions, commits the write that they make, and only then gives commands and tells of it.
+//! The record writer: passes facts to the state machine, commits the resulting write, and only then issues commands and
+//! announces the record.
 //!
 //! ```text
-//! fact / tick ─► step(object, input, now) ─► conditioned write ─► commands, record, events ─► acknowledgement
+//! fact / tick ─► step(object, input, now) ─► conditional write ─► commands, record, events ─► acknowledgement
 //!                                                  └─ keeps failing ─► stall ─► terminal marker
 //! ```
 
@@ -12,8 +13,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::claimant::{self, ClaimWatch};
-use bloodraven_failover::hold::HoldWatch;
+use bloodraven_failover::ownership::claimant::{self, ClaimWatch};
+use bloodraven_failover::ownership::hold::HoldWatch;
 use bloodraven_failover::planned::absence::{Manager, manager_seen};
 use bloodraven_failover::planned::{self, PromotionStage, promotion_stage};
 use bloodraven_failover::{Effect, Illegal, Input, LogLine, Step, Verdict, Write, asks_for_holds, commands, step};
@@ -28,39 +29,39 @@ use prefetch::Prefetched;
 pub use super::record::{Handled, Listener};
 use super::record::{Kind, Record, is_about};
 
-/// A pass writes at most this often: a run's whole tail is four writes, the rest are conflicts with other writers.
+/// The most writes in one pass. The end of a run takes four; the rest allow for conflicts with other writers.
 const WRITES_PER_PASS: u32 = 12;
 
-/// A status write that meets another writer this often in one pass has failed (PF-DUR-03).
+/// A status write that conflicts this many times in one pass has failed (PF-DUR-03).
 const ATTEMPTS_PER_PASS: u32 = 3;
 
 /// How many of its own versions a record writer remembers: more than a run writes.
 const OWN_VERSIONS: usize = 64;
 
-/// Writes the record of one group. One record writer a group handles one input at a time.
+/// Writes the planned failover record of one group, one input at a time.
 pub struct RecordWriter<S: GroupStore, B: Bus, C: Clock> {
     record: Record<S, B, C>,
-    /// Versions that this writer made: when the watch tells of them, nothing has to be read again.
+    /// Versions that this writer created. Their watch events do not invalidate the cached object.
     own: VecDeque<ResourceVersion>,
-    /// Since when each deployment hold stands as it is.
+    /// How long each deployment hold has been unchanged.
     holds: HoldWatch,
-    /// Since when another actor's claim stands as it is.
+    /// How long another actor's claim has been unchanged.
     claim: ClaimWatch,
-    /// What is told once, and what is tried at its own pace.
+    /// State for deduplicating reports and pacing retries.
     seen: Seen,
-    /// What was found before the record asked for it.
+    /// Results that arrived before the record requested them.
     prefetched: Prefetched,
-    /// What waits for it.
+    /// Facts that are queued for this writer.
     pending: PendingFacts,
-    /// Has a server looked at for it.
-    looks: Option<Looks>,
+    /// Probes a server on this writer's behalf.
+    prober: Option<SiteProber>,
 }
 
-/// Has the server of a site looked at now. The status writer itself connects to no server.
-pub type Looks = Arc<dyn Fn(SiteName) -> BoxFuture<'static, SiteState> + Send + Sync>;
+/// Probes a site's server through another controller. The status writer never connects to a server itself.
+pub type SiteProber = Arc<dyn Fn(SiteName) -> BoxFuture<'static, SiteState> + Send + Sync>;
 
 impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
-    /// A record writer that knows nothing yet.
+    /// Creates a writer that has not read the group yet.
     pub fn new(store: S, bus: B, clock: C, key: GroupKey, listener: Listener) -> Self {
         Self {
             record: Record::new(Kind::Planned, (store, bus, clock), key, listener),
@@ -70,20 +71,20 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
             seen: Seen::default(),
             prefetched: Prefetched::default(),
             pending: PendingFacts::default(),
-            looks: None,
+            prober: None,
         }
     }
 
-    /// Has servers looked at by a program that reaches them.
+    /// Sets the callback that probes servers through a controller that can reach them.
     #[must_use]
-    pub fn looking(self, looks: Looks) -> Self {
+    pub fn with_site_prober(self, prober: SiteProber) -> Self {
         Self {
-            looks: Some(looks),
+            prober: Some(prober),
             ..self
         }
     }
 
-    /// Hears what is told while it is at a write.
+    /// Gives the writer access to the facts that are queued during a write.
     #[must_use]
     pub fn with_pending_facts(self, pending: PendingFacts) -> Self {
         Self { pending, ..self }
@@ -94,7 +95,7 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         self.record.known.as_deref()
     }
 
-    /// The object was changed: what was known is to be read again before it is used, unless this writer made the change.
+    /// Invalidates the cached object after a change, unless this writer made the change.
     pub fn changed(&mut self, group: &Group) {
         let seen = self
             .record
@@ -106,15 +107,15 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         }
     }
 
-    /// Takes a fact in. A fact about another object, another run, or a state that the record has not reached is dropped: it can only be
-    /// late or forged.
+    /// Processes a fact. Drops a fact about another object, another run, or a revision that the record has not reached,
+    /// because it can only be late or forged.
     pub async fn fact(&mut self, about: &RunRef, fact: Fact) -> Handled {
         let mut group = match self.read().await {
             Ok(group) => group,
             Err(handled) => return handled,
         };
         if !has_seen(&group, about, &fact) {
-            // What is known may be older than the fact; one uncached read decides.
+            // The cached object may be older than the fact, so one uncached read decides.
             self.record.known = None;
             group = match self.read().await {
                 Ok(group) => group,
@@ -122,7 +123,7 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
             };
         }
         if !matches!(fact, Fact::Requested(_)) && !is_about(RunRef::of(&group), about) {
-            tracing::debug!(group = %self.record.key, run = %about.run_id, revision = %about.revision, fact = fact.name(), "a fact that is not about the record is dropped");
+            tracing::debug!(group = %self.record.key, run = %about.run_id, revision = %about.revision, fact = fact.name(), "dropped a fact that does not match the record");
             return Handled::Done;
         }
         match Input::from_fact(about.run_id, fact) {
@@ -131,29 +132,29 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         }
     }
 
-    /// Takes an input in against a new read of the object.
+    /// Processes an input against an uncached read of the object.
     pub async fn fresh(&mut self, input: Input) -> Handled {
         self.record.known = None;
         self.feed(input).await
     }
 
-    /// Takes an input in, with everything that follows from it.
+    /// Processes an input and all follow-up steps.
     pub async fn feed(&mut self, input: Input) -> Handled {
-        let looks = input == Input::Tick;
-        let handled = Box::pin(self.take_in(input, None)).await;
-        if looks && handled == Handled::Done {
-            self.look_at_hold().await;
+        let is_tick = input == Input::Tick;
+        let handled = Box::pin(self.process(input, None)).await;
+        if is_tick && handled == Handled::Done {
+            self.report_hold().await;
         }
         handled
     }
 
-    /// Takes in what was heard of the group's topology manager (PF-DUR-09).
+    /// Processes the liveness of the group's topology manager (PF-DUR-09).
     pub async fn manager(&mut self, manager: Manager) -> Handled {
-        Box::pin(self.take_in(Input::Tick, Some(manager))).await
+        Box::pin(self.process(Input::Tick, Some(manager))).await
     }
 
-    /// Takes an input in, or a sign of life in the place of the first one.
-    async fn take_in(&mut self, input: Input, mut sign: Option<Manager>) -> Handled {
+    /// Processes an input and its follow-up steps. `liveness`, if present, replaces the first input.
+    async fn process(&mut self, input: Input, mut liveness: Option<Manager>) -> Handled {
         let mut next = Some(input);
         let mut writes = 0;
         let mut conflicts = 0;
@@ -162,22 +163,24 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
                 Ok(group) => group,
                 Err(handled) => return handled,
             };
-            if self.too_soon(&group, &input) || self.prefetched.keep(&group, &input, self.record.clock.monotonic()) {
+            if self.should_skip_tick(&group, &input)
+                || self.prefetched.keep(&group, &input, self.record.clock.monotonic())
+            {
                 return Handled::Done;
             }
-            let verdict = match sign {
+            let verdict = match liveness {
                 Some(manager) => Ok(manager_seen(&group, manager, self.record.clock.now())),
                 None => self.judge(&group, &input).await,
             };
             let step = match verdict {
                 Ok(Verdict::Write(step)) => step,
                 Ok(Verdict::Nothing(effects)) => {
-                    let effects = self.not_told_yet(&group, effects);
-                    self.record.say(&group, &effects).await;
+                    let effects = self.drop_repeated_effects(&group, effects);
+                    self.record.emit_effects(&group, &effects).await;
                     return Handled::Done;
                 }
                 Err(illegal) => {
-                    tracing::debug!(group = %self.record.key, %illegal, "an input without a place is dropped");
+                    tracing::debug!(group = %self.record.key, %illegal, "dropped an input that is not valid in the current phase");
                     return Handled::Done;
                 }
             };
@@ -189,32 +192,37 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
             match self.record.commit(&group, &step.write).await {
                 Ok(Some(committed)) => {
                     conflicts = 0;
-                    sign = None;
-                    if first && publishes_without_claim(&group, &step) {
+                    liveness = None;
+                    if first && is_publishing_without_claim(&group, &step) {
                         (self.record.listener)(&committed, &Effect::Log(LogLine::PublishingWithoutClaim));
                     }
                     let found = match step.then {
                         Some(_) => None,
-                        None => self.found_already(&committed),
+                        None => self.take_prefetched(&committed),
                     };
-                    self.speak(&committed, &step, found.is_none()).await;
+                    self.publish_commit(&committed, &step, found.is_none()).await;
                     next = step.then.or(found);
                     self.remember(committed);
                     if matches!(step.write, Write::Status(_)) {
-                        Box::pin(self.status_written()).await;
+                        Box::pin(self.clear_stall()).await;
                     }
                 }
-                // Another writer was there first: the same input meets the object as it is now.
+                // Another writer won. Apply the same input to the current object.
                 Ok(None) => {
                     conflicts += 1;
                     if conflicts >= ATTEMPTS_PER_PASS && matches!(step.write, Write::Status(_)) {
-                        Box::pin(self.write_failed(&step, &input, "another writer was first, every time")).await;
-                        return Handled::Later("the record met another writer at every attempt".to_owned());
+                        Box::pin(self.handle_write_failure(
+                            &step,
+                            &input,
+                            "every attempt conflicted with another writer",
+                        ))
+                        .await;
+                        return Handled::Later("every write of the record conflicted with another writer".to_owned());
                     }
                     next = Some(input);
                 }
                 Err(Handled::Later(detail)) => {
-                    Box::pin(self.write_failed(&step, &input, &detail)).await;
+                    Box::pin(self.handle_write_failure(&step, &input, &detail)).await;
                     return Handled::Later(detail);
                 }
                 Err(handled @ (Handled::Done | Handled::Gone)) => return handled,
@@ -223,35 +231,36 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         Handled::Done
     }
 
-    /// What the input makes of the group. A request beside a source that its run left fenced is judged by a look at that server: what the
-    /// status says of it may be of before the fence, or of before an administrator has lifted it (PF-ADM-16).
+    /// Applies the input to the group. If the last run left its source fenced, a request is decided on a live probe of
+    /// that server: the status may predate the fence, or predate an administrator's lifting it (PF-ADM-16).
     async fn judge(&self, group: &Group, input: &Input) -> Result<Verdict, Illegal> {
         let fenced = planned::left_fenced(group).filter(|_| matches!(input, Input::Requested { .. }));
-        let (Some(source), Some(looks)) = (fenced, &self.looks) else {
+        let (Some(source), Some(prober)) = (fenced, &self.prober) else {
             return step(group, input.clone(), self.record.clock.now());
         };
-        let state = looks(source.clone()).await;
+        let state = prober(source.clone()).await;
         let known = group.status.sites.iter().find(|known| known.name == source.as_str());
         if state == SiteState::Unknown && known.is_some_and(|known| known.state == SiteState::Writable) {
-            // The site could not be looked at, and the fence may have healed: the annotation stays, and admission tells of it again.
-            tracing::debug!(group = %group.key, site = %source, "a request waits for a look at the site that the last failover left fenced");
+            // The probe failed, and the fence may have been lifted. The annotation stays, so admission sends the
+            // request again.
+            tracing::debug!(group = %group.key, site = %source, "the request is waiting for a probe of the site that the last failover left fenced");
             return Ok(Verdict::nothing());
         }
-        let seen = planned::looked_at(group.clone(), &source, state);
+        let seen = planned::with_probed_state(group.clone(), &source, state);
         let mut verdict = step(&seen, input.clone(), self.record.clock.now());
         if let Ok(Verdict::Write(Step {
             write: Write::Status(status),
             ..
         })) = &mut verdict
         {
-            // What is known of the sites is the topology manager's to write.
+            // Only the topology manager writes `status.sites`.
             status.sites.clone_from(&group.status.sites);
         }
         verdict
     }
 
-    /// What the record waits for now, when a program has told it while the record was written or before.
-    fn found_already(&mut self, committed: &Group) -> Option<Input> {
+    /// The result that the record now waits for, if a controller reported it before or during the write.
+    fn take_prefetched(&mut self, committed: &Group) -> Option<Input> {
         for pending in self.pending.take() {
             if is_about(RunRef::of(committed), &pending.about) {
                 self.prefetched.keep_pending(committed, pending);
@@ -268,15 +277,15 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         self.record.known = Some(Arc::new(committed));
     }
 
-    /// Gives the record's commands again, under a number of their own, when they were given more than `interval` ago.
+    /// Resends the record's commands with a new attempt number, if they were issued more than `interval` ago.
     pub async fn remind(&mut self, interval: Duration) {
         self.record.remind(interval).await;
     }
 
-    /// Ends another actor's claim that has a time to live and was not renewed within it. The write is conditioned on the
-    /// version that was watched, so a renewal on its way wins.
+    /// Expires another actor's claim that was not renewed within its time to live. The write is conditional on the
+    /// watched version, so a concurrent renewal wins.
     pub async fn lapse_claim(&mut self) {
-        self.lapse_beside().await;
+        self.expire_recovery_claim().await;
         let Some(group) = self.record.known.clone().filter(|group| claimant::may_lapse(group)) else {
             return;
         };
@@ -286,19 +295,19 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         let holder = group.status.claim.as_ref().and_then(|claim| claim.holder.clone());
         match self.record.store.write_status(&group, &status).await {
             Ok(committed) => {
-                tracing::warn!(group = %self.record.key, holder, epoch = %group.epoch(), "a claim was not renewed in time and has lapsed");
+                tracing::warn!(group = %self.record.key, holder, epoch = %group.epoch(), "a claim was not renewed in time and has expired");
                 self.record.known = Some(Arc::new(committed));
             }
-            // Whatever became of it, the object as it is now is judged next.
+            // Whatever the write's outcome, the next check reads the current object.
             Err(error) => {
-                tracing::debug!(group = %self.record.key, %error, "a claim that lapsed was not ended; it is looked at again");
+                tracing::debug!(group = %self.record.key, %error, "cannot remove an expired claim; will check again");
                 self.record.known = None;
             }
         }
     }
 
-    /// The same for the claim of a repair beside the status, which is written where the status could not be.
-    async fn lapse_beside(&mut self) {
+    /// Expires a repair's claim that is stored in an annotation, which happens when the status cannot be written.
+    async fn expire_recovery_claim(&mut self) {
         let Some(group) = self.record.known.clone() else { return };
         if !self.claim.lapsed_beside(&group, self.record.clock.monotonic()) {
             return;
@@ -306,11 +315,11 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         let gone = [(annotation::RECOVERY_CLAIM.to_owned(), None)].into_iter().collect();
         match self.record.store.write_annotations(&group, &gone).await {
             Ok(committed) => {
-                tracing::warn!(group = %self.record.key, "the claim of a repair beside the status was not released and has lapsed");
+                tracing::warn!(group = %self.record.key, "a repair's claim annotation was not released and has expired");
                 self.remember(committed);
             }
             Err(error) => {
-                tracing::debug!(group = %self.record.key, %error, "a claim that lapsed was not ended; it is looked at again");
+                tracing::debug!(group = %self.record.key, %error, "cannot remove an expired claim; will check again");
                 self.record.known = None;
             }
         }
@@ -320,13 +329,13 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         if let Some(known) = &self.record.known {
             return Ok(Arc::clone(known));
         }
-        let group = self.record.read_anew().await?;
-        self.look_at(&group);
+        let group = self.record.read_uncached().await?;
+        self.inspect_read(&group);
         Ok(group)
     }
 
-    /// The object as the input is to meet it: with the deployment holds that stand now when they matter. They are listed
-    /// after the object was read or written, so a hold that comes later finds the run (PF-ADM-03, PF-ADM-07).
+    /// Reads the object for an input, with the current deployment holds if they matter. Holds are listed after the
+    /// object was read or written, so a hold created later sees the run (PF-ADM-03, PF-ADM-07).
     async fn read_for(&mut self, input: &Input) -> Result<Arc<Group>, Handled> {
         let mut group = self.read().await?;
         if !asks_for_holds(&group, input, self.record.clock.now()) {
@@ -347,18 +356,20 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         }
     }
 
-    /// After the commit: the commands first, since they are on the write-outage path, then the record and its effects. A record whose next
-    /// look has been taken already gives no command for it; should it rest there after all, the reminder does.
-    async fn speak(&mut self, committed: &Group, step: &Step, asks: bool) {
-        if asks && (matches!(step.write, Write::Status(_)) || !commands(committed).is_empty()) {
-            self.record.give(committed).await;
+    /// After a commit, issues the commands first, because they are on the write-outage path, then announces the record
+    /// and its effects. No command is issued if its result was prefetched; if the record stays in that phase after all,
+    /// the resend issues it.
+    async fn publish_commit(&mut self, committed: &Group, step: &Step, needs_commands: bool) {
+        if needs_commands && (matches!(step.write, Write::Status(_)) || !commands(committed).is_empty()) {
+            self.record.issue_commands(committed).await;
         }
         self.record.announce(committed, &step.effects).await;
     }
 }
 
-/// Whether a pass begins with the write of a run whose promotion was recorded and whose claim was released before (PF-CLM-06).
-fn publishes_without_claim(before: &Group, step: &Step) -> bool {
+/// Whether a pass starts by writing a run whose promotion was already recorded and whose claim was already released
+/// (PF-CLM-06).
+fn is_publishing_without_claim(before: &Group, step: &Step) -> bool {
     let released = before.run().is_some_and(|run| {
         run.phase == Phase::Promoting && matches!(promotion_stage(before, run), PromotionStage::Released { .. })
     });
@@ -374,8 +385,8 @@ fn publishes_without_claim(before: &Group, step: &Step) -> bool {
     }
 }
 
-/// Whether the object is as new as the fact. Requests are told by a process with a watch of its own, which may be ahead of this one's:
-/// what it has seen of the annotation has to be there.
+/// Whether the object is at least as new as the fact. Requests come from a process with its own watch, which may be
+/// ahead of this one, so the annotation must match what that process saw.
 fn has_seen(group: &Group, about: &RunRef, fact: &Fact) -> bool {
     let asked = group.annotation(annotation::PLANNED_FAILOVER);
     if let Fact::Requested(requested) = fact {

@@ -10,25 +10,25 @@ use super::record_writer::PendingFacts;
 use crate::common::commands::Receipt;
 use crate::common::mailboxes::{Mailbox, Mailboxes, Posted};
 
-/// How many groups can have a task before the watch has shown them. Facts may be ahead of the watch; but each task takes memory and asks the
-/// API server, also about a group that does not exist.
-const MOST_UNSEEN: usize = 16;
+/// How many groups can have a task before the watch has reported them. Facts may be ahead of the watch, but each task
+/// uses memory and queries the API server, even for a group that does not exist.
+const MAX_UNSEEN_GROUPS: usize = 16;
 
-/// What the task of a group reads. The caller of [`Router::post`] starts that task.
+/// The inputs of a group's task. The caller of [`Router::post`] starts that task.
 pub struct GroupInputs<R> {
     /// The group.
     pub key: GroupKey,
     /// Its facts and changes.
     pub mailbox: Mailbox<RecordInput<R>>,
-    /// What its record writer may have a use for before its turn.
+    /// Queued facts that its record writer may use ahead of their turn.
     pub pending: PendingFacts,
 }
 
-/// The tasks of all groups. When it is dropped, each ends after what waits for it.
+/// The tasks of all groups. When the router is dropped, each task exits after processing its queue.
 pub struct Router<R> {
     mailboxes: Mailboxes<GroupKey, RecordInput<R>>,
     pending: HashMap<GroupKey, PendingFacts>,
-    /// The groups whose task a fact has started, and that the watch has not shown since.
+    /// Groups whose task was started by a fact, and that the watch has not reported since.
     unseen: HashSet<GroupKey>,
 }
 
@@ -43,12 +43,14 @@ impl<R> Default for Router<R> {
 }
 
 impl<R: Receipt> Router<R> {
-    /// Routes the input to its group's task, or gives what a task is to be started with. `now` is the monotonic time.
+    /// Routes the input to its group's task, or returns the inputs to start a new task with. `now` is the monotonic
+    /// time.
     #[must_use]
     pub fn post(&mut self, key: GroupKey, input: RecordInput<R>, now: Duration) -> Option<GroupInputs<R>> {
         match input {
             RecordInput::Fact { receipt, .. } if !self.admits(&key) => {
-                // The task of a real group gives its commands again when it starts, and requests and losses are told until they are answered.
+                // Dropping is safe: a real group's task resends its commands when it starts, and requests and losses
+                // are repeated until they are answered.
                 tracing::debug!(group = %key, "dropped a fact about one of too many unknown groups");
                 receipt.done();
                 return None;
@@ -67,7 +69,7 @@ impl<R: Receipt> Router<R> {
         match self.mailboxes.post(&key, input) {
             Posted::Taken => None,
             Posted::Full => {
-                tracing::warn!(group = %key, "a group's mailbox is full; the message comes again");
+                tracing::warn!(group = %key, "the group's mailbox is full; the message will be redelivered");
                 None
             }
             Posted::Opened(mailbox) => Some(GroupInputs { key, mailbox, pending }),
@@ -80,6 +82,6 @@ impl<R: Receipt> Router<R> {
             return true;
         }
         self.unseen.retain(|key| self.mailboxes.is_served(key));
-        self.unseen.len() < MOST_UNSEEN && self.unseen.insert(key.clone())
+        self.unseen.len() < MAX_UNSEEN_GROUPS && self.unseen.insert(key.clone())
     }
 }

@@ -1,4 +1,4 @@
-//! Settling a write whose outcome is not known: it is proven to have committed, or proven that it never will (PF-DUR-02).
+//! Settles a write with an unknown outcome, by proving either that it committed or that it never will (PF-DUR-02).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,32 +8,33 @@ use bloodraven_ports::{Clock, GroupStore, StoreError};
 use bloodraven_types::group::HELD_CONDITION;
 use bloodraven_types::{Group, GroupStatus, PlannedFailover, Revision, RunId, Timestamp, annotation};
 
-/// How long settlement tries before the write stays unknown and its message is taken up again later.
+/// How long settling is attempted. After that the outcome stays unknown, and the message is redelivered later.
 pub const BUDGET: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What became of an ambiguous write.
+/// The outcome of an ambiguous write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Settled {
-    /// It committed; this is the object with it.
+    /// The write committed; this object contains it.
     Committed(Box<Group>),
-    /// It did not and never will; this is the object without it.
+    /// The write did not commit and never will; this object does not contain it.
     Never(Box<Group>),
-    /// It is not known yet.
+    /// The outcome is still unknown.
     Unknown,
 }
 
 /// Re-reads until the write is seen, or moves the object's version so that the write can never commit.
 ///
-/// `before` is the object that the write was conditioned on.
+/// `before` is the version that the write was conditional on.
 pub async fn settle<S: GroupStore, C: Clock>(store: &S, clock: &C, before: &Group, write: &Write) -> Settled {
     let end = clock.monotonic() + BUDGET;
     while clock.monotonic() < end {
         match store.get(&before.key).await {
             Ok(found) if found.uid != before.uid => return Settled::Never(Box::new(found)),
-            Ok(found) if is_in(&found, write) => return Settled::Committed(Box::new(found)),
+            Ok(found) if has_write(&found, write) => return Settled::Committed(Box::new(found)),
             Ok(found) if found.resource_version != before.resource_version => {
-                // Another writer moved the version that our write was conditioned on: ours can no longer commit.
+                // Another writer has replaced the version that our write was conditional on, so ours can no longer
+                // commit.
                 return Settled::Never(Box::new(found));
             }
             Ok(found) => match store.write_annotations(&found, &fence_token(&found, clock.now())).await {
@@ -42,19 +43,19 @@ pub async fn settle<S: GroupStore, C: Clock>(store: &S, clock: &C, before: &Grou
                 }
                 Ok(_) => {}
                 Err(StoreError::Conflict { .. }) => continue,
-                Err(error) => tracing::debug!(group = %before.key, %error, "the status fence was not written"),
+                Err(error) => tracing::debug!(group = %before.key, %error, "cannot write the status fence annotation"),
             },
             Err(StoreError::NotFound { .. }) => return Settled::Unknown,
-            Err(error) => tracing::debug!(group = %before.key, %error, "the object cannot be read"),
+            Err(error) => tracing::debug!(group = %before.key, %error, "cannot read the group"),
         }
-        clock.sleep(PAUSE).await;
+        clock.sleep(RETRY_INTERVAL).await;
     }
     Settled::Unknown
 }
 
-/// Whether the object shows the write. A status write is recognised by the run's id and revision, and by the hold and
-/// the claim, which writes of no revision change; no other writer makes these.
-fn is_in(found: &Group, write: &Write) -> bool {
+/// Whether the object contains the write. A status write is recognised by the run's id and revision, and by the hold
+/// and the claim, which can change without a new revision. No other writer sets these.
+fn has_write(found: &Group, write: &Write) -> bool {
     match write {
         Write::Status(status) => {
             let run = |run: &PlannedFailover| (run.run_id, run.revision);
@@ -63,7 +64,7 @@ fn is_in(found: &Group, write: &Write) -> bool {
                 && status.planned_failover_hold == found.status.planned_failover_hold
                 && condition == found.condition(HELD_CONDITION)
                 && status.claim == found.status.claim
-                && emergency(status) == emergency(&found.status)
+                && emergency_revision(status) == emergency_revision(&found.status)
         }
         Write::Annotations(changes) => changes
             .iter()
@@ -71,8 +72,8 @@ fn is_in(found: &Group, write: &Write) -> bool {
     }
 }
 
-/// What tells one record of an emergency from another: a write moves either this or the planned run's revision.
-fn emergency(status: &GroupStatus) -> Option<(RunId, Revision)> {
+/// Identifies a version of the emergency failover record. A write changes either this or the planned run's revision.
+fn emergency_revision(status: &GroupStatus) -> Option<(RunId, Revision)> {
     let run = status.emergency.as_ref()?;
     Some((run.run_id, run.revision))
 }

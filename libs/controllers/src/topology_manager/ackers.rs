@@ -1,8 +1,8 @@
-//! Stopping the sites that acknowledge the old primary's commits: once too few are left, it can tell no client any more that a write is
-//! durable, whether or not clients still reach it.
+//! Stops the replicas that acknowledge the old primary's commits. Once too few remain, the old primary can no longer
+//! confirm a write as durable, even to clients that still reach it.
 //!
-//! The receivers stay stopped while the emergency holds the claim. A site that is a follower afterwards is started again by the next pass
-//! of [`crate::topology_manager::converge`], however the emergency ends.
+//! The receivers stay stopped while the emergency failover holds the claim. Whatever the outcome, the next pass of
+//! [`crate::topology_manager::converge`] restarts them on every site that is still a replica.
 
 use std::time::Duration;
 
@@ -15,11 +15,12 @@ use crate::common::step_context::{CancelFlag, StepContext};
 use crate::common::stop_receiver::stop_one;
 use crate::common::time::timeout;
 
-/// How long one acker may take. A proof needs them, and the lease ends meanwhile.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Timeout for stopping one acknowledging replica. It is short because the proof waits for these replicas while the
+/// lease is expiring anyway.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Stops every acker of the former holder's server that can be reached, and says so when they are enough. Those that are stopped
-/// already are looked at again: all of them have to be at the same time.
+/// Stops every reachable replica that acknowledges the former holder's commits, and returns the proof if enough of them
+/// are stopped. Replicas that were stopped earlier are checked again, because all must be stopped at the same time.
 pub(super) async fn stop<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -28,8 +29,8 @@ pub(super) async fn stop<D: Database, S: GroupStore, C: Clock>(
 ) -> Option<AckersStopped> {
     let quorum = durability::revocable(group, &former.site, former.server_uuid)?;
     let stops = quorum.ackers.iter().map(|site| async move {
-        let stop = stop_one(ctx, (about, cancel), (site, PATIENCE), silence);
-        timeout(&ctx.clock, PATIENCE, stop).await?.then(|| site.clone())
+        let stop = stop_one(ctx, (about, cancel), (site, STOP_TIMEOUT), stop_acknowledging);
+        timeout(&ctx.clock, STOP_TIMEOUT, stop).await?.then(|| site.clone())
     });
     let stopped: Vec<SiteName> = futures::future::join_all(stops).await.into_iter().flatten().collect();
     (stopped.len() >= quorum.needed).then(|| AckersStopped {
@@ -39,14 +40,15 @@ pub(super) async fn stop<D: Database, S: GroupStore, C: Clock>(
     })
 }
 
-/// A server without a channel acknowledges nothing; nor does a receiver that is started again, since it no longer asks for semi-sync.
-async fn silence<S: DatabaseSession>(mut session: S) -> Result<(S, bool), DatabaseError> {
+/// Stops one replica's acknowledgements. A server without a channel sends none. Semi-sync is also disabled, so that a
+/// restarted receiver sends none either.
+async fn stop_acknowledging<S: DatabaseSession>(mut session: S) -> Result<(S, bool), DatabaseError> {
     if session.observe().await?.channels.is_empty() {
         return Ok((session, true));
     }
     session.set_semi_sync_replica(false).await?;
     session.stop_receiver().await?;
     let observed = session.observe().await?;
-    let is_silent = observed.channels.iter().all(|channel| !channel.io_running);
-    Ok((session, is_silent))
+    let is_stopped = observed.channels.iter().all(|channel| !channel.io_running);
+    Ok((session, is_stopped))
 }

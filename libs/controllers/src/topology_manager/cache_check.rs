@@ -1,13 +1,14 @@
-//! What admission and the dry run make of a cache that cannot move (X-CCH-02).
+//! How admission and the dry run handle a cache that cannot move (X-CCH-02).
 
 use std::time::Duration;
 
+use bloodraven_failover::checks::waits::AdmissionWait;
 use bloodraven_ports::{Bus, Clock, Database, GroupStore};
 use bloodraven_types::cache::{CacheInquiry, CacheObstacle, CacheObstacleKind};
 use bloodraven_types::command::ProbeGrant;
+use bloodraven_types::enums::{Check, OnSyncTimeout};
 use bloodraven_types::fact::{Refused, Waiting};
 use bloodraven_types::preflight::Finding;
-use bloodraven_types::words::{Check, OnSyncTimeout};
 use bloodraven_types::{Group, Reason, SiteName, WaitReason};
 
 use crate::common::step_context::{GivenCommand, StepContext};
@@ -15,23 +16,23 @@ use crate::common::step_context::{GivenCommand, StepContext};
 /// The code of a dry run's finding about the cache.
 const CODE: &str = "CacheNotReady";
 /// The wait for the cache ends this long before admission times out, so that `onSyncTimeout` still applies.
-const BEFORE_DEADLINE: Duration = Duration::from_secs(5);
+const ADMISSION_DEADLINE_MARGIN: Duration = Duration::from_secs(5);
 
-/// Why a look grants no claim.
+/// Why an admission check does not grant the claim.
 pub(super) enum NotGranted {
-    /// Not yet.
-    Waiting(Waiting),
-    /// Never.
+    /// The claim may be granted later.
+    Waiting(AdmissionWait),
+    /// The request is refused.
     Refused(Refused),
 }
 
 impl From<Waiting> for NotGranted {
     fn from(waiting: Waiting) -> Self {
-        Self::Waiting(waiting)
+        Self::Waiting(waiting.into())
     }
 }
 
-/// Has the cache checked and repaired. Returns why the run is to leave it where it is, if so.
+/// Has the promoter check and repair the cache. Returns the reason if the run must proceed without moving the cache.
 pub(super) async fn admit<D: Database, S: GroupStore, C: Clock, B: Bus>(
     (ctx, bus): (&StepContext<D, S, C>, &B),
     (given, group): (&GivenCommand<ProbeGrant>, &Group),
@@ -49,8 +50,8 @@ pub(super) async fn admit<D: Database, S: GroupStore, C: Clock, B: Bus>(
     let Some((CacheObstacle { kind, detail, .. }, since)) = obstacle.zip(since) else {
         return Ok(None);
     };
-    let may_wait =
-        now < since + settings.max_sync_wait.get() && ctx.clock.now().after(BEFORE_DEADLINE) < given.command.deadline;
+    let may_wait = now < since + settings.max_sync_wait.get()
+        && ctx.clock.now().after(ADMISSION_DEADLINE_MARGIN) < given.command.deadline;
     if kind == CacheObstacleKind::Temporary && may_wait {
         let reason = WaitReason::TargetNotReady;
         return Err(Waiting { reason, detail }.into());
@@ -66,7 +67,7 @@ pub(super) async fn admit<D: Database, S: GroupStore, C: Clock, B: Bus>(
     }))
 }
 
-/// What a dry run says about the cache.
+/// The dry run's finding about the cache, if any.
 pub(super) async fn finding<B: Bus>(
     bus: &B,
     group: &Group,
@@ -91,7 +92,9 @@ pub(super) async fn finding<B: Bus>(
         let wait = settings.max_sync_wait;
         Finding::warns(
             Check::Claim,
-            format!("{detail}; a request waits up to {wait} for it before the fence, and if it lasts, {outcome}"),
+            format!(
+                "{detail}; a request waits up to {wait} for the cache before fencing; if the problem persists, {outcome}"
+            ),
         )
     } else if settings.on_sync_timeout == OnSyncTimeout::Proceed {
         Finding::warns(Check::Claim, format!("{detail}; {outcome}"))

@@ -1,4 +1,5 @@
-//! What the topology manager does on command: the claim's probes and an emergency's looks.
+//! The topology manager's commands: the checks before a claim is granted, and the lease revocation and candidate survey
+//! of an emergency failover.
 
 use std::time::Duration;
 
@@ -15,14 +16,14 @@ use super::survey::survey;
 use crate::common::commands::Work;
 use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext};
 
-/// How long a step may be on its way before the claim is said to wait for it.
-const MOMENT: Duration = Duration::from_millis(500);
-/// How often that is looked at.
-const LOOK: Duration = Duration::from_millis(5);
-/// How long the followers' convergence rests once the probes have passed: for a step that is on its way, and for the probes after it.
-const REST: Duration = Duration::from_secs(20);
+/// How long a step may stay in flight before it is reported as the reason that the claim waits.
+const STEP_SETTLE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How often in-flight steps are checked.
+const STEP_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How long replica convergence pauses once the checks have passed. Covers a step in flight and the checks after it.
+const CONVERGENCE_PAUSE: Duration = Duration::from_secs(20);
 
-/// What the topology manager does with its commands.
+/// Executes the topology manager's commands.
 pub struct TopologyManager<D: Database, S: GroupStore, C: Clock, B, K> {
     ctx: StepContext<D, S, C>,
     bus: B,
@@ -32,7 +33,8 @@ pub struct TopologyManager<D: Database, S: GroupStore, C: Clock, B, K> {
 }
 
 impl<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars> TopologyManager<D, S, C, B, K> {
-    /// `latest_probes` are what this process sees of the primaries: a loss is held against them.
+    /// Creates the command handler. A reported primary loss is verified against `latest_probes`, this process's own
+    /// view of the primaries.
     pub fn new(
         ctx: StepContext<D, S, C>,
         (bus, sidecars): (B, K),
@@ -47,36 +49,38 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars> TopologyManager<
         }
     }
 
-    /// Probes until the claim can be granted and no step of ours is on its way to a site (PF-CLM-09, PF-ADM-12).
+    /// Repeats the checks until the claim can be granted and no step of this process is in flight on a site (PF-CLM-09,
+    /// PF-ADM-12).
     async fn probe(&self, given: GivenCommand<ProbeGrant>, cancel: &CancelFlag) -> Result<Fact, Refused> {
-        let mut told = None;
+        let mut reported = None;
         loop {
             let fact = grant::probe_grant(&self.ctx, (&self.bus, &self.sidecars), &given, cancel).await?;
-            let Some(waiting) = settled(&self.ctx.clock, &self.steps, &given.about.group).await else {
+            let Some(waiting) = wait_for_steps(&self.ctx.clock, &self.steps, &given.about.group).await else {
                 return Ok(fact);
             };
-            if told.as_ref() != Some(&waiting) {
+            if reported.as_ref() != Some(&waiting) {
                 if let Err(error) = self.bus.tell(&given.about, Fact::Waiting(waiting.clone())).await {
-                    tracing::debug!(%error, "the wait was not told");
+                    tracing::debug!(%error, "could not report the wait reason");
                 }
-                told = Some(waiting);
+                reported = Some(waiting);
             }
         }
     }
 }
 
-/// What is still in flight after a moment: most steps are looks of a few milliseconds, and no reason to tell of a wait.
-async fn settled<C: Clock>(clock: &C, steps: &Steps, group: &GroupKey) -> Option<Waiting> {
+/// Waits briefly for in-flight steps and returns the wait reason if one remains. Most steps take a few milliseconds and
+/// are not worth reporting.
+async fn wait_for_steps<C: Clock>(clock: &C, steps: &Steps, group: &GroupKey) -> Option<Waiting> {
     steps.waiting(group)?;
     let now = clock.monotonic();
-    steps.rest(group, now + REST);
-    let end = now + MOMENT;
+    steps.pause_upkeep(group, now + CONVERGENCE_PAUSE);
+    let end = now + STEP_SETTLE_TIMEOUT;
     loop {
         let waiting = steps.waiting(group)?;
         if clock.monotonic() >= end {
             return Some(waiting);
         }
-        clock.sleep(LOOK).await;
+        clock.sleep(STEP_POLL_INTERVAL).await;
     }
 }
 

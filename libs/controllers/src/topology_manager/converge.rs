@@ -1,4 +1,4 @@
-//! Follower convergence: every follower replicates straight from the primary, and none loses a transaction for it.
+//! Replica convergence: makes every replica replicate directly from the primary without losing a transaction.
 
 mod divergence;
 mod judge;
@@ -6,15 +6,18 @@ mod judge;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bloodraven_failover::claim::{self, Claim};
-use bloodraven_failover::gtids::applied_all;
-use bloodraven_failover::{channel_tls, durability, fitness, history, reclone, recovery};
+use bloodraven_failover::checks::channel_tls;
+use bloodraven_failover::checks::gtids::applied_all;
+use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_failover::repair::{reclone, rejoin};
+use bloodraven_failover::status::history;
+use bloodraven_failover::{durability, fitness};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation,
 };
+use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::words::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::{Group, GroupKey, RunRef, SiteName};
 
 pub use self::judge::Converged;
@@ -23,25 +26,28 @@ use crate::common::partial_transaction::{self, Forgotten};
 use crate::common::step_context::StepContext;
 use crate::common::{prepared, role};
 
-/// The longest pause between two starts of a receiver that was stopped without an error: commits may wait for its acknowledgements.
-const STOPPED_RECEIVER_PAUSE: Duration = Duration::from_secs(16);
+/// The maximum backoff between restarts of a receiver that stopped without an error. It is short because commits may be
+/// waiting for the receiver's acknowledgements.
+const STOPPED_RECEIVER_MAX_BACKOFF: Duration = Duration::from_secs(16);
 
-/// Between two looks at the sessions that are being ended.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// How often killed sessions are checked until they are gone.
+const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Looks at one follower and re-points it when it should and may be (PF-TOP-04).
+/// Checks one replica and repoints it if that is necessary and safe (PF-TOP-04).
 ///
-/// Containment is checked before and after `STOP REPLICA`, which closes the race with the applier; replication metadata is not reset.
-/// The claim must be free and the primary unchanged, read uncached under the follower's authority lock.
-/// `None` means that another program or run holds the sites, or that the primary is another one by now.
+/// GTID containment is checked before and after `STOP REPLICA`, which closes the race with the applier. Replication
+/// metadata is not reset. The claim must be free and the primary unchanged; both are read uncached under the replica's
+/// role lock.
+///
+/// Returns `None` if another controller or run holds the claim, or if the primary has changed.
 pub async fn converge<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
     primary: &SiteSpec,
-    follower: &SiteSpec,
+    replica: &SiteSpec,
 ) -> Option<Converged> {
     let is_free = |group: &Group| claim::holder(group) == Claim::Free && is_present_primary(group, &primary.name);
-    match try_converge(ctx, key, (primary, follower), &is_free).await {
+    match try_converge(ctx, key, (primary, replica), &is_free).await {
         Ok(converged) => converged,
         Err(error) => {
             let reason = if error.is_no_answer() {
@@ -59,8 +65,8 @@ pub async fn converge<D: Database, S: GroupStore, C: Clock>(
     }
 }
 
-/// Whether the record names this site as the primary, and not only because no look at the sites was written since a failover: a lost primary that is
-/// back would send the follower what the present one has not.
+/// Whether the status names this site as the primary and is not merely stale after a failover. A lost primary that has
+/// returned would send the replica transactions that the current primary lacks.
 fn is_present_primary(group: &Group, site: &SiteName) -> bool {
     let seen = fitness::status_of(group, site);
     let moved_since = group.status.last_failover.as_ref().is_some_and(|failover| {
@@ -69,12 +75,13 @@ fn is_present_primary(group: &Group, site: &SiteName) -> bool {
     group.status.active_site.as_ref() == Some(site) && !moved_since
 }
 
-/// Brings sites to the primary that this run has just promoted, without waiting for the next pass.
+/// Repoints replicas to the primary that this run has just promoted, without waiting for the next pass.
 ///
-/// After an emergency that is every site: one that still is at the lost primary would receive from it, once its link is back, what no other site
-/// has, and could follow no other any more. After a planned failover the old primary is fenced and gives nothing new; but with `spec.durability:
-/// SemiSync` the new primary's clients wait until a site that acknowledges is there. What does not come to pass is left to the next pass.
-pub async fn bring_followers<D: Database, S: GroupStore, C: Clock>(ctx: &StepContext<D, S, C>, about: &RunRef) {
+/// After an emergency failover, every site is repointed. A site still connected to the lost primary would, once the
+/// link recovers, receive transactions that no other site has, and could no longer replicate from any other. After a
+/// planned failover the old primary is fenced and sends nothing new, but with `spec.durability: SemiSync` the new
+/// primary's clients wait until an acknowledging replica connects. Failures are left to the next pass.
+pub async fn repoint_replicas<D: Database, S: GroupStore, C: Clock>(ctx: &StepContext<D, S, C>, about: &RunRef) {
     let Ok(group) = ctx.store.get(&about.group).await else {
         return;
     };
@@ -87,63 +94,66 @@ pub async fn bring_followers<D: Database, S: GroupStore, C: Clock>(ctx: &StepCon
     let others = group.spec.sites.iter().filter(|other| other.name != site.name);
     let others = others.filter(|other| is_emergency || durability::is_acker(&group.spec, other));
     let others = others.filter(|other| reclone::standing(&group, &other.name).is_none());
-    let brought = others.map(|follower| async {
-        match try_converge(ctx, &about.group, (site, follower), &may_follow).await {
+    let brought = others.map(|replica| async {
+        match try_converge(ctx, &about.group, (site, replica), &may_follow).await {
             Ok(_) => {}
-            Err(error) => tracing::debug!(site = %follower.name, %error, "a follower is not at the new primary yet"),
+            Err(error) => {
+                tracing::debug!(site = %replica.name, %error, "could not repoint a replica to the new primary yet")
+            }
         }
     });
     futures::future::join_all(brought).await;
 }
 
-/// How many transactions a set holds, as the status counts them.
+/// The number of transactions in a set, as reported in the status.
 pub fn transactions(set: &GtidSet) -> u64 {
     u64::try_from(set.count()).unwrap_or(u64::MAX)
 }
 
-/// What a look at a follower came to, before its lock is taken.
-enum Looked {
-    /// Nothing is to be changed, or not yet.
+/// The result of checking a replica, before its role lock is taken.
+enum ReplicaCheck {
+    /// No change is needed, or none is due yet.
     Done(Converged),
-    /// It is to be re-pointed.
+    /// The replica must be repointed.
     Repoint(Repoint),
 }
 
-/// A follower that is to be re-pointed.
+/// A replica that must be repointed.
 struct Repoint {
-    /// What keeps it from replicating, if it is at the primary already.
+    /// Why replication is stopped, if the replica already points to the primary.
     stopped: Option<Converged>,
-    /// Its divergence from the primary, if that needs no reclone.
+    /// The replica's divergence from the primary, if it does not require a reclone.
     harmless: GtidSet,
 }
 
 async fn try_converge<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
-    (primary, follower): (&SiteSpec, &SiteSpec),
+    (primary, replica): (&SiteSpec, &SiteSpec),
     may_act: &(impl Fn(&Group) -> bool + Sync),
 ) -> Result<Option<Converged>, DatabaseError> {
-    let mut session = ctx.sessions.checked(&ServerAddress::administrative(follower)).await?;
-    let work = match look(ctx, key, primary, may_act, &mut session).await? {
-        Looked::Done(converged) => {
+    let mut session = ctx.sessions.checked(&ServerAddress::administrative(replica)).await?;
+    let work = match check_replica(ctx, key, primary, may_act, &mut session).await? {
+        ReplicaCheck::Done(converged) => {
             ctx.sessions.put(session);
-            // Beside a move of the role the follower may have begun to receive what the former primary does not have.
-            let is_moot = converged.divergent.is_some() && allowed(ctx, key, may_act).await.is_none();
+            // During a failover the replica may already have received transactions that the former primary lacks.
+            let is_moot = converged.divergent.is_some() && read_group_if_allowed(ctx, key, may_act).await.is_none();
             return Ok(Some(converged).filter(|_| !is_moot));
         }
-        Looked::Repoint(work) => work,
+        ReplicaCheck::Repoint(work) => work,
     };
-    // Taking the lock ends the session that holds it: that must not be a run's whose claim this process has not heard of yet.
-    if allowed(ctx, key, may_act).await.is_none() {
+    // Taking the lock kills the session that holds it. That session must not belong to a run whose claim this process
+    // has not seen yet.
+    if read_group_if_allowed(ctx, key, may_act).await.is_none() {
         ctx.sessions.put(session);
         return Ok(None);
     }
     session.take_authority().await?;
-    let Some(group) = allowed(ctx, key, may_act).await else {
+    let Some(group) = read_group_if_allowed(ctx, key, may_act).await else {
         return Ok(None);
     };
-    if let Some(detail) = left_alone(&group, &mut session).await? {
-        ctx.give_back(session).await;
+    if let Some(detail) = reason_to_leave_alone(&group, &mut session).await? {
+        ctx.release_role_lock(session).await;
         return Ok(Some(Converged {
             state: ConvergenceState::Blocked,
             reason: ConvergenceReason::SourceMismatch,
@@ -154,9 +164,12 @@ async fn try_converge<D: Database, S: GroupStore, C: Clock>(
     repoint(ctx, &group, primary, session, work).await.map(Some)
 }
 
-/// Why the follower's replication must not be touched. Read under its lock: starting an applier that an administrator has stopped before a
-/// `DROP TABLE` would destroy the last copy of that table.
-async fn left_alone(group: &Group, session: &mut impl DatabaseSession) -> Result<Option<String>, DatabaseError> {
+/// Why the replica's replication must not be touched, if there is a reason. Call this under the role lock: starting an
+/// applier that an administrator stopped before a `DROP TABLE` would destroy the last copy of that table.
+async fn reason_to_leave_alone(
+    group: &Group,
+    session: &mut impl DatabaseSession,
+) -> Result<Option<String>, DatabaseError> {
     let problems = fitness::recorded(group, &session.address().site);
     if let Some(pause) = fitness::find(&problems, fitness::code::PAUSED) {
         return Ok(Some(pause.message.clone()));
@@ -166,17 +179,17 @@ async fn left_alone(group: &Group, session: &mut impl DatabaseSession) -> Result
     ))
 }
 
-async fn look<D: Database, S: GroupStore, C: Clock>(
+async fn check_replica<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
     primary: &SiteSpec,
     may_act: &(impl Fn(&Group) -> bool + Sync),
     session: &mut D::Session,
-) -> Result<Looked, DatabaseError> {
+) -> Result<ReplicaCheck, DatabaseError> {
     let mut harmless = GtidSet::new();
     let mut judged = judge(ctx, primary, session, &harmless).await?;
     if let Some(divergent) = judged.as_ref().and_then(|done| done.divergent.clone())
-        && let Some(group) = allowed(ctx, key, may_act).await
+        && let Some(group) = read_group_if_allowed(ctx, key, may_act).await
         && let Some(errant) = divergence::harmless(ctx, &group, session, &divergent).await?
     {
         harmless = divergent;
@@ -188,7 +201,7 @@ async fn look<D: Database, S: GroupStore, C: Clock>(
         // Reading the binary log may have taken long, so the claim is read again.
         if follows
             && !errant.is_empty()
-            && allowed(ctx, key, may_act)
+            && read_group_if_allowed(ctx, key, may_act)
                 .await
                 .is_some_and(|group| claim::holder(&group) == Claim::Free)
         {
@@ -197,7 +210,7 @@ async fn look<D: Database, S: GroupStore, C: Clock>(
     }
     if let Some(done) = judged {
         if done.reason == ConvergenceReason::GTIDDiverged {
-            keep_received(ctx, key, may_act, session).await?;
+            apply_received(ctx, key, may_act, session).await?;
         }
         let remark = if done.state == ConvergenceState::Converged && done.detail.is_none() {
             let (tls, configured) = (session.channel_tls().await?, ctx.sessions.configured_tls());
@@ -205,13 +218,13 @@ async fn look<D: Database, S: GroupStore, C: Clock>(
         } else {
             None
         };
-        return Ok(Looked::Done(Converged {
+        return Ok(ReplicaCheck::Done(Converged {
             detail: remark.or(done.detail),
             ..done
         }));
     }
-    let Some(stopped) = stopped_by(&session.observe().await?, primary) else {
-        return Ok(Looked::Repoint(Repoint {
+    let Some(stopped) = stop_reason(&session.observe().await?, primary) else {
+        return Ok(ReplicaCheck::Repoint(Repoint {
             stopped: None,
             harmless,
         }));
@@ -225,25 +238,26 @@ async fn look<D: Database, S: GroupStore, C: Clock>(
             .iter()
             .any(|channel| channel.connecting)
     {
-        return Ok(Looked::Done(stopped));
+        return Ok(ReplicaCheck::Done(stopped));
     }
     let (site, now) = (&session.address().site, ctx.clock.monotonic());
     let begins = if has_no_error {
-        ctx.restarts.begin_within(STOPPED_RECEIVER_PAUSE, key, site, now)
+        ctx.restarts.begin_within(STOPPED_RECEIVER_MAX_BACKOFF, key, site, now)
     } else {
         ctx.restarts.begin(key, site, now)
     };
     Ok(if begins {
-        Looked::Repoint(Repoint {
+        ReplicaCheck::Repoint(Repoint {
             stopped: Some(stopped),
             harmless,
         })
     } else {
-        Looked::Done(stopped)
+        ReplicaCheck::Done(stopped)
     })
 }
 
-/// Re-points a follower whose lock the session holds. One that may not follow the primary is left as it was found.
+/// Repoints a replica whose role lock the session holds. A replica that cannot safely replicate from the primary is
+/// left as it was.
 async fn repoint<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -260,7 +274,7 @@ async fn repoint<D: Database, S: GroupStore, C: Clock>(
     let forgotten = if partial_transaction::has_source(group, &channels) {
         Forgotten::Nothing
     } else {
-        // It is about to follow the primary anyway.
+        // The replica is about to be repointed to the primary anyway.
         let others = async { vec![partial_transaction::source(primary)] };
         partial_transaction::drop_partial_transaction(&mut session, &ctx.clock, others).await?
     };
@@ -272,8 +286,8 @@ async fn repoint<D: Database, S: GroupStore, C: Clock>(
     }
     let judged = judge(ctx, primary, &mut session, &work.harmless).await?;
     if let Some(done) = judged.filter(|done| done.state == ConvergenceState::Blocked) {
-        // What it has received it goes on applying: no other site may have that.
-        if forgotten == Forgotten::AtAnother {
+        // Keep applying the relay log: no other site may have those transactions.
+        if forgotten == Forgotten::SourceChanged {
             session.apply_relay_log(false).await?;
         } else if channels.iter().any(|channel| channel.io_running || channel.sql_running) {
             session.start_replica().await?;
@@ -284,12 +298,13 @@ async fn repoint<D: Database, S: GroupStore, C: Clock>(
     }
     tracing::info!(group = %group.key, %site, primary = %primary.name, "replication source convergence started");
     if work.stopped.is_none() {
-        // It counts as a start: over a long way a receiver needs many seconds to connect, and would begin anew at every pass.
+        // Count this as a restart. Over a slow link a receiver needs many seconds to connect, and would otherwise be
+        // restarted on every pass.
         ctx.restarts.begin(&group.key, &site, ctx.clock.monotonic());
     }
     session.change_source(&partial_transaction::source(primary)).await?;
     let has_no_delay = channels.first().is_some_and(|channel| channel.delay_seconds == 0);
-    if let Some(delay) = recovery::suspended_delay(group, &site, ctx.clock.now()).filter(|_| has_no_delay) {
+    if let Some(delay) = rejoin::suspended_delay(group, &site, ctx.clock.now()).filter(|_| has_no_delay) {
         session.set_source_delay(delay).await?;
     }
     role::start_replica(&mut session, group).await?;
@@ -297,14 +312,14 @@ async fn repoint<D: Database, S: GroupStore, C: Clock>(
     if was_primary {
         let left = session.prepared().await?.unwrap_or_default();
         prepared::tell(ctx, group, &site, &left).await;
-        end_sessions(&ctx.clock, &mut session, group.spec.connection_drain_timeout.get()).await?;
+        kill_application_sessions(&ctx.clock, &mut session, group.spec.connection_drain_timeout.get()).await?;
     }
     ctx.sessions.put(session);
     Ok(work.stopped.unwrap_or_else(starting))
 }
 
-/// Re-points only the receiver of a follower whose applier cannot be stopped, because a dump or a backup holds a lock. The relay log is
-/// kept, the backup continues, and the new primary gets its acknowledgements.
+/// Repoints only the receiver of a replica whose applier cannot be stopped because a dump or a backup holds a lock. The
+/// relay log is kept, the backup continues, and the new primary gets its acknowledgements.
 async fn repoint_receiver<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -324,7 +339,7 @@ async fn repoint_receiver<D: Database, S: GroupStore, C: Clock>(
             work.stopped.unwrap_or_else(starting)
         }
     };
-    ctx.give_back(session).await;
+    ctx.release_role_lock(session).await;
     Ok(converged)
 }
 
@@ -333,23 +348,24 @@ fn starting() -> Converged {
         state: ConvergenceState::Pending,
         reason: ConvergenceReason::SourceMismatch,
         divergent: None,
-        detail: Some("re-pointed to the primary; the threads are starting".to_owned()),
+        detail: Some("repointed to the primary; the replication threads are starting".to_owned()),
     }
 }
 
-/// What keeps a follower of this very primary from replicating, other than that its threads were not started. It is told for as long as it comes back,
-/// whether or not the threads are being started again: a start forgets an error, and a receiver that connects begins anew.
-fn stopped_by(follower: &ServerObservation, primary: &SiteSpec) -> Option<Converged> {
-    let channel = follower.channels.first()?;
+/// Why a replica that points to this primary is not replicating, other than threads that were never started. The
+/// problem is reported for as long as it recurs, even while the threads are being restarted, because a restart clears
+/// the error and resets a receiver that is connecting.
+fn stop_reason(replica: &ServerObservation, primary: &SiteSpec) -> Option<Converged> {
+    let channel = replica.channels.first()?;
     let follows = channel.source_host == primary.host && channel.source_port == primary.port;
     let (reason, detail) = match channel.sql_error.as_ref().or(channel.io_error.as_ref()) {
         Some(error) => (
             ConvergenceReason::MutationFailed,
-            format!("replication has stopped with an error, and is started again less and less often: {error}"),
+            format!("replication stopped with an error and is being restarted with backoff: {error}"),
         ),
         None if channel.sql_running && !channel.io_running => (
             ConvergenceReason::SourceMismatch,
-            "re-pointed to the primary; the receiver has not reached it yet".to_owned(),
+            "repointed to the primary; the receiver thread has not connected yet".to_owned(),
         ),
         None => return None,
     };
@@ -361,34 +377,34 @@ fn stopped_by(follower: &ServerObservation, primary: &SiteSpec) -> Option<Conver
     })
 }
 
-/// Lets a follower that is left alone apply what it has received: its relay log does not outlive a restart of the server, and no other site
-/// may have that (X-LAST-01).
-async fn keep_received<D: Database, S: GroupStore, C: Clock>(
+/// Makes a diverged replica apply the transactions it has received. Its relay log does not survive a server restart,
+/// and no other site may have them (X-LAST-01).
+async fn apply_received<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
     may_act: &(impl Fn(&Group) -> bool + Sync),
     session: &mut D::Session,
 ) -> Result<(), DatabaseError> {
-    let waits = |seen: &ServerObservation| {
-        let stands = |channel: &Channel| !channel.sql_running && channel.sql_error.is_none();
-        !applied_all(seen) && seen.channels.iter().any(stands)
+    let has_unapplied = |seen: &ServerObservation| {
+        let is_stopped = |channel: &Channel| !channel.sql_running && channel.sql_error.is_none();
+        !applied_all(seen) && seen.channels.iter().any(is_stopped)
     };
-    if !waits(&session.observe().await?) || allowed(ctx, key, may_act).await.is_none() {
+    if !has_unapplied(&session.observe().await?) || read_group_if_allowed(ctx, key, may_act).await.is_none() {
         return Ok(());
     }
     session.take_authority().await?;
-    if let Some(group) = allowed(ctx, key, may_act).await
-        && left_alone(&group, session).await?.is_none()
-        && waits(&session.observe().await?)
+    if let Some(group) = read_group_if_allowed(ctx, key, may_act).await
+        && reason_to_leave_alone(&group, session).await?.is_none()
+        && has_unapplied(&session.observe().await?)
     {
-        tracing::warn!(group = %key, site = %session.address().site, "what the site alone has received is applied, so that a restart does not cost it");
+        tracing::warn!(group = %key, site = %session.address().site, "applying the relay log so that a restart cannot lose transactions that only this site received");
         session.apply_relay_log(false).await?;
     }
     session.release_authority().await
 }
 
-/// The group as it is now, if it lets us act.
-async fn allowed<D: Database, S: GroupStore, C: Clock>(
+/// Reads the group and returns it if `may_act` allows changes.
+async fn read_group_if_allowed<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
     may_act: &(impl Fn(&Group) -> bool + Sync),
@@ -396,15 +412,15 @@ async fn allowed<D: Database, S: GroupStore, C: Clock>(
     match ctx.store.get(key).await {
         Ok(group) => may_act(&group).then_some(group),
         Err(error) => {
-            tracing::debug!(group = %key, %error, "the claim cannot be read; the follower is left as it is");
+            tracing::debug!(group = %key, %error, "cannot read the claim; leaving the replica unchanged");
             None
         }
     }
 }
 
-/// Ends the sessions that applications have at a former primary: a pool that keeps them goes on trying to write there (report B68). A
-/// session that is opened after this is a reader's, and stays.
-async fn end_sessions<S: DatabaseSession>(
+/// Kills the application sessions on a former primary, because a connection pool that keeps them would keep trying to
+/// write there (report B68). Sessions opened later belong to readers and are kept.
+async fn kill_application_sessions<S: DatabaseSession>(
     clock: &impl Clock,
     session: &mut S,
     limit: Duration,
@@ -415,7 +431,7 @@ async fn end_sessions<S: DatabaseSession>(
     while !left.is_empty() && clock.monotonic().saturating_sub(began) < limit {
         // A session that the account may not kill would only keep the next planned failover waiting.
         let denied = session.kill_all(&left).await?;
-        clock.sleep(LOOK_AGAIN).await;
+        clock.sleep(SESSION_POLL_INTERVAL).await;
         let there: BTreeSet<u64> = session
             .application_sessions()
             .await?

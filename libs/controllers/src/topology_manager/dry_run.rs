@@ -1,13 +1,15 @@
-//! A dry run: every gate of a planned failover, asked live, without a claim and without a change (X-DRY-01).
+//! Dry runs: evaluates every precondition of a planned failover on the live servers, without taking the claim or
+//! changing anything (X-DRY-01).
 
 use std::time::Duration;
 
-use bloodraven_failover::judge::{self, Answers, Grant};
-use bloodraven_failover::{planned, preflight as judgement};
+use bloodraven_failover::checks::judge::{self, Answers, Grant};
+use bloodraven_failover::checks::preflight as judgement;
+use bloodraven_failover::planned;
 use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars};
 use bloodraven_types::annotation::{DryRunRequest, PlannedFailoverRequest};
+use bloodraven_types::enums::Check;
 use bloodraven_types::preflight::{DryRun, Finding, Rights};
-use bloodraven_types::words::Check;
 use bloodraven_types::{Group, RunId, SiteName, WaitReason};
 
 use crate::common::admissions::Admissions;
@@ -17,7 +19,7 @@ use crate::common::step_context::StepContext;
 use crate::topology_manager::cache_check;
 use crate::topology_manager::preflight::{self, Following, PreflightRequest};
 
-/// Asks every gate, and says all that was found. `rights` is what the programs said of theirs.
+/// Evaluates every precondition and returns all findings. `rights` holds the permissions that the controllers reported.
 pub async fn dry_run<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     ctx: &StepContext<D, S, C>,
     (bus, sidecars): (&B, &P),
@@ -25,7 +27,7 @@ pub async fn dry_run<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     asked: &DryRunRequest,
     rights: &Rights,
 ) -> DryRun {
-    // What real runs have waited for is no concern of this one.
+    // The wait history of real runs must not affect a dry run.
     let ctx = &StepContext {
         admissions: Admissions::default(),
         ..ctx.clone()
@@ -33,9 +35,10 @@ pub async fn dry_run<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     let request = &asked.request;
     let target = &request.target;
     let answers = probe::sites(ctx, group, &[]).await;
-    // As a real request is judged: a fence that an earlier run left has healed when its server says so.
+    // As for a real request, a fence left by an earlier run counts as resolved once a live probe of its server shows
+    // that.
     let seen = planned::left_fenced(group)
-        .map(|source| planned::looked_at(group.clone(), &source, probe::state(answers.get(&source))));
+        .map(|source| planned::with_probed_state(group.clone(), &source, probe::state(answers.get(&source))));
     let mut findings: Vec<Finding> = planned::preview(seen.as_ref().unwrap_or(group), request, ctx.clock.now())
         .into_iter()
         .collect();
@@ -55,12 +58,20 @@ pub async fn dry_run<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     let source = only_writable(group, &answers).filter(|source| source != target);
     let mut following = Following::default();
     if let Some(source) = source.as_ref().filter(|_| group.site(target).is_some()) {
-        match preflight::servers(ctx, group, (source, target), &answers, asking(group, request)).await {
+        match preflight::servers(
+            ctx,
+            group,
+            (source, target),
+            &answers,
+            preflight_request(group, request),
+        )
+        .await
+        {
             Ok(found) => findings.extend(found),
             Err(error) => findings.push(Finding::blocks(Check::NotVisible, error)),
         }
         let limit = group.spec.planned_failover.max_lag_at_fence;
-        following = follow(ctx, group, (source, target), limit.get()).await;
+        following = measure_lag(ctx, group, (source, target), limit.get()).await;
         findings.extend(too_far_behind(group, (source, target), &following));
         findings.extend(cache_check::finding(bus, group, (source, target)).await);
     }
@@ -78,8 +89,8 @@ pub async fn dry_run<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     }
 }
 
-/// What a real request would wait for at its first look.
-fn asking(group: &Group, request: &PlannedFailoverRequest) -> PreflightRequest {
+/// The preflight request that a real run would use for its first check.
+fn preflight_request(group: &Group, request: &PlannedFailoverRequest) -> PreflightRequest {
     PreflightRequest {
         run: RunId::UNKNOWN,
         grace: group.spec.planned_failover.fence_grace.get(),
@@ -87,8 +98,8 @@ fn asking(group: &Group, request: &PlannedFailoverRequest) -> PreflightRequest {
     }
 }
 
-/// Looks until the target holds what the source had executed at first, for as long as it may be behind.
-async fn follow<D: Database, S: GroupStore, C: Clock>(
+/// Polls until the target has applied everything that the source had executed at the start, for at most `limit`.
+async fn measure_lag<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     sites: (&SiteName, &SiteName),
@@ -107,11 +118,11 @@ async fn follow<D: Database, S: GroupStore, C: Clock>(
     }
 }
 
-/// What keeps the target from following its source closely enough for a fence.
+/// The finding for a target that is too far behind for the source to be fenced.
 fn too_far_behind(group: &Group, (source, target): (&SiteName, &SiteName), following: &Following) -> Option<Finding> {
     let limit = group.spec.planned_failover.max_lag_at_fence;
     if following.purged > 0 {
-        let detail = preflight::never_complete(group, (source, target), following.purged);
+        let detail = preflight::purged_gap_message(group, (source, target), following.purged);
         return Some(Finding::blocks(Check::FollowersNeedReclone, detail).at(target));
     }
     if following.behind.is_some_and(|behind| behind.by <= limit.get()) {
@@ -120,7 +131,7 @@ fn too_far_behind(group: &Group, (source, target): (&SiteName, &SiteName), follo
     let missing = following
         .missing
         .map_or_else(String::new, |count| format!("; {count} transactions are missing"));
-    let detail = format!("further behind \"{source}\" than maxLagAtFence ({limit}){missing}");
+    let detail = format!("replication lag behind \"{source}\" exceeds maxLagAtFence ({limit}){missing}");
     Some(Finding::blocks(Check::TargetLagging, detail).at(target))
 }
 

@@ -1,14 +1,15 @@
-//! Answers dry runs: an annotation asks, `status.plannedFailoverDryRun` answers (X-DRY-01).
+//! Serves dry runs: the request is an annotation, and the result goes to `status.plannedFailoverDryRun` (X-DRY-01).
 //!
-//! The answer names the value that it answers, so a value is answered once, also when the topology manager restarts meanwhile.
+//! The result includes the annotation's value, so each value is handled once, even across a restart of the topology
+//! manager.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars, StoreError};
 use bloodraven_types::annotation::{DRY_RUN, DryRunRequest, told};
+use bloodraven_types::enums::Check;
 use bloodraven_types::preflight::{DryRun, Finding, Rights};
-use bloodraven_types::words::Check;
 use bloodraven_types::{Group, SiteName};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -16,18 +17,18 @@ use tokio_util::sync::CancellationToken;
 use super::dry_run;
 use crate::common::step_context::StepContext;
 
-/// Before an answer that was not written is given again.
-const RETRY: Duration = Duration::from_secs(1);
+/// The delay before a dry run is repeated because its result could not be written.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What only dry runs need of the bus and the API server.
+/// The bus and API server operations that only dry runs need.
 pub trait DryRunClient: Send + Sync {
-    /// The bus on which the cache is asked about.
+    /// The bus used to query the cache.
     fn bus(&self) -> &impl Bus;
 
-    /// What the programs that a run of the group needs say of their rights.
+    /// The permissions reported by the controllers that a run of this group needs.
     fn rights(&self, group: &Group) -> impl Future<Output = Rights> + Send;
 
-    /// Writes the answer into the group's status.
+    /// Writes the result to the group's status.
     fn write(&self, group: &Group, answer: &DryRun) -> impl Future<Output = Result<(), StoreError>> + Send;
 }
 
@@ -40,10 +41,11 @@ pub async fn answer_all<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
 ) {
     loop {
         let known = group.borrow_and_update().clone();
-        let changed = match unanswered(&known) {
-            Some(value) if !written((&ctx, &sidecars), &client, &known, &value).await => {
-                cancel.run_until_cancelled(ctx.clock.sleep(RETRY)).await.map(Ok)
-            }
+        let changed = match pending_request(&known) {
+            Some(value) if !run_and_record((&ctx, &sidecars), &client, &known, &value).await => cancel
+                .run_until_cancelled(ctx.clock.sleep(RETRY_INTERVAL))
+                .await
+                .map(Ok),
             Some(_) | None => cancel.run_until_cancelled(group.changed()).await,
         };
         if !matches!(changed, Some(Ok(()))) {
@@ -52,7 +54,7 @@ pub async fn answer_all<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
     }
 }
 
-fn unanswered(group: &Group) -> Option<String> {
+fn pending_request(group: &Group) -> Option<String> {
     let value = told(group.annotation(DRY_RUN)?);
     let answered = group.status.planned_failover_dry_run.as_ref();
     answered
@@ -60,8 +62,8 @@ fn unanswered(group: &Group) -> Option<String> {
         .then(|| value.to_owned())
 }
 
-/// Gives the answer, and says whether it is on the object.
-async fn written<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
+/// Performs the dry run and returns whether its result was written to the status.
+async fn run_and_record<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
     (ctx, sidecars): (&StepContext<D, S, C>, &P),
     client: &impl DryRunClient,
     group: &Group,
@@ -86,11 +88,11 @@ async fn written<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
         request: value.to_owned(),
         ..answer
     };
-    tracing::info!(group = %group.key, request = value, wouldStart = answer.would_start(), findings = answer.findings.len(), "a dry run is answered");
+    tracing::info!(group = %group.key, request = value, wouldStart = answer.would_start(), findings = answer.findings.len(), "dry run completed");
     match client.write(group, &answer).await {
         Ok(()) => true,
         Err(error) => {
-            tracing::warn!(group = %group.key, %error, "the answer to a dry run was not written; it is given again");
+            tracing::warn!(group = %group.key, %error, "could not write the dry run result; retrying");
             false
         }
     }

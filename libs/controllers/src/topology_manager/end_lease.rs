@@ -1,21 +1,23 @@
-//! Ending the old primary's write lease: the revocation, the candidates' consent, and the wait for a proof.
+//! Ends the old primary's write lease: revokes it, collects the candidates' consent, and waits for proof that the old
+//! primary has stopped accepting writes.
 //!
-//! The wait lives in the memory of one process and begins anew in another: a moment on a monotonic clock means nothing to another process.
-//! What was waited for and what proves the end is the record's.
+//! The wait is kept in memory and restarts in a new process, because a monotonic timestamp means nothing to another
+//! process. The wait reason and the final proof are stored in the status.
 
 mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bloodraven_failover::detection::Look;
+use bloodraven_failover::health::detection::Look;
 use bloodraven_failover::lease::{AckersStopped, Proof, Verdict, Waiter, change};
-use bloodraven_failover::{emergency, fitness, healing};
+use bloodraven_failover::planned::follow_up;
+use bloodraven_failover::{emergency, fitness};
 use bloodraven_ports::{Bus, Clock, Database, DatabaseSession, GroupStore, LeaseError, Sidecars};
 use bloodraven_types::emergency::{EmergencyWaiting, EndLease, LeaseRevoked, PrimaryBack, StopProof, WriterStopped};
+use bloodraven_types::enums::{EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::lease::Consented;
-use bloodraven_types::words::{EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::{
     ConfigDuration, Fact, Group, HolderIdentity, LeaseDuration, LeaseEpoch, LeaseState, MonotonicTime, ServerUuid,
     SiteName, SiteRole, WriteLease,
@@ -27,16 +29,16 @@ use super::latest_probes::LossEvidence;
 use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext};
 use crate::common::{prepared, probe};
 
-/// Between two looks at what could prove the end sooner.
-const PAUSE: Duration = Duration::from_millis(200);
-/// After a lease that could not be read or written.
-const RETRY: Duration = Duration::from_millis(300);
-/// How long a look at the old primary may take: it is most likely dead.
-const LOOK: Duration = Duration::from_millis(300);
-/// How long a process that has just begun to look may take to see for itself whether the primary is lost.
-const SEE_FOR_ITSELF: Duration = Duration::from_secs(12);
-/// An authority that takes longer to take is taken anew.
-const AUTHORITY: Duration = Duration::from_secs(5);
+/// How often to check for a proof that would end the wait early.
+const PROOF_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The delay after a failed read or write of the lease.
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
+/// Timeout for probing the old primary. It is short because the server is most likely down.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long a newly started process may take to confirm with its own probes that the primary is lost.
+const LOSS_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(12);
+/// Timeout for one attempt to take the role lock. The next turn tries again.
+const ROLE_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Ending<'a, D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> {
     ctx: &'a StepContext<D, S, C>,
@@ -45,19 +47,19 @@ struct Ending<'a, D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> {
     waits: &'a Waits,
     given: &'a GivenCommand<EndLease>,
     cancel: &'a CancelFlag,
-    told: Option<EmergencyWaitReason>,
-    /// When this command was taken up, on the monotonic clock.
+    reported_reason: Option<EmergencyWaitReason>,
+    /// When this command started, on the monotonic clock.
     began: Duration,
-    /// XA transactions that are prepared on the old primary, as far as it answers.
+    /// XA transactions that are prepared on the old primary, if it responds.
     prepared: Vec<String>,
-    /// Since when nothing but those is waited for.
+    /// Since when only those XA transactions have been waited for.
     prepared_since: Option<Duration>,
 }
 
-/// Revokes the old primary's lease and waits until it has provably stopped (X-LEASE-01).
+/// Revokes the old primary's lease and waits until it has provably stopped accepting writes (X-LEASE-01).
 ///
 /// # Errors
-/// [`Refused`] when the record no longer asks for it.
+/// [`Refused`] when the status no longer calls for this command.
 pub async fn end_lease<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus>(
     ctx: &StepContext<D, S, C>,
     (bus, sidecars): (&B, &X),
@@ -72,12 +74,12 @@ pub async fn end_lease<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus
         waits,
         given,
         cancel,
-        told: None,
+        reported_reason: None,
         began: ctx.clock.monotonic(),
         prepared: Vec::new(),
         prepared_since: None,
     };
-    waits.leave_former(given);
+    waits.drop_stale_wait(given);
     loop {
         let group = ending.ctx.store.get(&given.about.group).await;
         let pause = match group {
@@ -85,35 +87,35 @@ pub async fn end_lease<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus
                 bloodraven_failover::emergency::check_claimed(&group, &given.about)?;
                 match ending.turn(&group).await {
                     Ok(Some(fact)) => return Ok(fact),
-                    Ok(None) => PAUSE,
+                    Ok(None) => PROOF_POLL_INTERVAL,
                     Err(waiting) => {
-                        ending.tell(waiting).await;
-                        RETRY
+                        ending.report_wait(waiting).await;
+                        RETRY_INTERVAL
                     }
                 }
             }
             Err(error @ bloodraven_ports::StoreError::NotFound { .. }) => return Err(Refused::Gone(error)),
-            Err(_) => RETRY,
+            Err(_) => RETRY_INTERVAL,
         };
         ctx.pause(pause, cancel).await?;
     }
 }
 
 impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S, C, X, B> {
-    /// One turn: revoke when that is not done, ask, look, and judge.
+    /// One iteration: revokes the lease if necessary, collects consents and proofs, and evaluates them.
     async fn turn(&mut self, group: &Group) -> Result<Option<Fact>, EmergencyWaiting> {
         let run = self.given.about.run_id;
         let mut waiter = match self.waits.get(run) {
             Some(waiter) => waiter,
             None => match self.begin(group).await? {
                 Begun::Waiter(waiter) => *waiter,
-                Begun::Told(fact) => return Ok(Some(fact)),
+                Begun::Finished(fact) => return Ok(Some(fact)),
                 Begun::NotYet => return Ok(None),
             },
         };
         let former = waiter.former_holder().clone();
         let (consents, (fence, stopped)) = futures::join!(self.consents(group, &waiter), self.proofs(group, &waiter));
-        // Only a server that has just answered is asked: writes stand still, and a dead one would cost its whole deadline.
+        // Query only a server that has just responded. Writes are down, and a dead server would cost the full timeout.
         self.prepared = match fence {
             Some(_) => self.prepared(group, &waiter).await,
             None => Vec::new(),
@@ -127,40 +129,43 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
         if let Some(stopped) = stopped {
             waiter.ackers_stopped(former.server_uuid, stopped);
         }
-        let waiter = self.released_meanwhile(group, waiter).await?;
+        let waiter = self.revoke_again_if_changed(group, waiter).await?;
         self.waits.put(self.given, waiter.clone());
         self.judge(group, &waiter).await
     }
 
-    /// The revocation: a write over exactly what was read. Its answer makes the waiter. Before the lease is taken from its holder, the loss
-    /// is held against what can be seen now (X-SEC-03).
+    /// Revokes the lease with a write conditional on the version just read, and creates the waiter from the response.
+    /// The reported loss is first verified against current probes (X-SEC-03).
     async fn begin(&mut self, group: &Group) -> Result<Begun, EmergencyWaiting> {
         let first = self.given.command.revoked.is_none();
         if first {
             match self.waits.latest_probes.of_loss(&group.key) {
                 LossEvidence::Credible => {}
                 LossEvidence::Alive(site) if self.is_former(group, &site) => {}
-                LossEvidence::Alive(site) => return Ok(Begun::Told(Fact::PrimaryBack(PrimaryBack { site }))),
+                LossEvidence::Alive(site) => return Ok(Begun::Finished(Fact::PrimaryBack(PrimaryBack { site }))),
                 LossEvidence::NotYet if self.has_time() => return Ok(Begun::NotYet),
                 LossEvidence::NotYet => {}
             }
         }
         if !group.spec.write_lease.enabled {
-            return Ok(Begun::Told(match self.serving(group, None).await.filter(|_| first) {
-                Some(site) => Fact::PrimaryBack(PrimaryBack { site }),
-                None => self.without_lease(),
-            }));
+            return Ok(Begun::Finished(
+                match self.find_writable_site(group, None).await.filter(|_| first) {
+                    Some(site) => Fact::PrimaryBack(PrimaryBack { site }),
+                    None => self.without_lease(),
+                },
+            ));
         }
         let lease = self.ctx.store.read_lease(&group.key).await.map_err(unreachable_lease)?;
         let Some(lease) = lease else {
             return self.begin_without_lease(group).await;
         };
-        if first && let Some(site) = self.living(group, &lease).await {
-            return Ok(Begun::Told(Fact::PrimaryBack(PrimaryBack { site })));
+        if first && let Some(site) = self.find_live_primary(group, &lease).await {
+            return Ok(Begun::Finished(Fact::PrimaryBack(PrimaryBack { site })));
         }
-        // The version that is overwritten has been there since it was read first: no renewal was accepted after that. Only renewals name peers. A
-        // grant is followed by the opening of its site, whose sidecar counts from there. It is asked for before the write: a look at the lease
-        // right after that remembers only the new version.
+        // No renewal has been accepted since this version was first read, so the wait can count from that read. This
+        // holds only for renewals, which are the versions that name peers: after a grant the site is made writable, and
+        // its sidecar counts from that later moment. Look up the time before the write, because a poll of the lease
+        // right after the write would remember only the new version.
         let is_renewal = lease.peers.is_some();
         let read = self.waits.latest_probes.lease_read_at(&group.key, &lease.version);
         let read = read.filter(|_| is_renewal);
@@ -177,7 +182,8 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
         Ok(Begun::Waiter(Box::new(waiter)))
     }
 
-    /// The group has no Lease. Once an administrator has chosen a site, a revoked one is created and waited out as usual.
+    /// Handles a group without a Lease. Once an administrator has chosen a site, a revoked Lease is created and waited
+    /// out as usual.
     async fn begin_without_lease(&mut self, group: &Group) -> Result<Begun, EmergencyWaiting> {
         let run = group.status.emergency.as_deref();
         let source = self.given.command.source.as_ref();
@@ -187,12 +193,12 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
                 .await
                 .filter(|_| self.given.command.revoked.is_none())
             {
-                Some(site) => Ok(Begun::Told(Fact::PrimaryBack(PrimaryBack { site }))),
+                Some(site) => Ok(Begun::Finished(Fact::PrimaryBack(PrimaryBack { site }))),
                 None => Err(emergency::lease_missing(group, source)),
             };
         };
-        if let Some(site) = self.serving(group, None).await {
-            return Ok(Begun::Told(Fact::PrimaryBack(PrimaryBack { site })));
+        if let Some(site) = self.find_writable_site(group, None).await {
+            return Ok(Begun::Finished(Fact::PrimaryBack(PrimaryBack { site })));
         }
         let site = source.cloned().unwrap_or(chosen);
         let known = run
@@ -200,7 +206,8 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
             .or_else(|| fitness::status_of(group, &site)?.server_uuid);
         // A former primary that was never probed gets the nil UUID, which no server has.
         let former = HolderIdentity::new(site, known.unwrap_or(ServerUuid::new(Default::default())));
-        // A sidecar makes no promise for an epoch older than the one it has consented to, so the new lease has to be newer.
+        // A sidecar makes no promise for an epoch older than the one it has consented to, so the new lease has to be
+        // newer.
         let candidates = group
             .spec
             .sites
@@ -227,37 +234,40 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
         Ok(Begun::Waiter(Box::new(waiter)))
     }
 
-    /// Whether the site is the primary before the one that is lost now. That one was promoted once the site had provably stopped.
+    /// Whether the site is the predecessor of the primary that is now lost. The lost primary was promoted only after
+    /// that site had provably stopped.
     fn is_former(&self, group: &Group, site: &SiteName) -> bool {
         let run = group.status.emergency.as_deref();
         run.is_some_and(|run| run.cause == EmergencyCause::PromotedSiteLost)
             && self.given.command.source.as_ref() != Some(site)
     }
 
-    /// Whether the sites may still be looked at before this command counts on what it was told.
+    /// Whether there is still time to wait for this process's own probes before trusting the reported loss.
     fn has_time(&self) -> bool {
-        self.ctx.clock.monotonic().saturating_sub(self.began) < SEE_FOR_ITSELF
+        self.ctx.clock.monotonic().saturating_sub(self.began) < LOSS_CONFIRMATION_TIMEOUT
     }
 
-    /// A primary that is not lost: it takes writes, or holds the lease although the loss was told because its sidecar had given that back.
-    async fn living(&self, group: &Group, lease: &WriteLease) -> Option<SiteName> {
+    /// The primary, if it is not lost after all: it accepts writes, or it holds the lease again although the loss was
+    /// reported because its sidecar had released the lease.
+    async fn find_live_primary(&self, group: &Group, lease: &WriteLease) -> Option<SiteName> {
         let run = group.status.emergency.as_deref();
         if run.is_some_and(|run| run.commits_blocked) {
-            // It is expected to look writable. `begin` has checked that its commits still hang.
+            // A blocked primary is expected to look writable. `begin` has checked that its commits still hang.
             return None;
         }
         let given_back = run.is_some_and(|run| run.cause == EmergencyCause::PrimaryGone);
         if given_back && lease.state == LeaseState::Held {
             return Some(lease.holder.site.clone());
         }
-        self.serving(group, Some(&lease.holder.site)).await
+        self.find_writable_site(group, Some(&lease.holder.site)).await
     }
 
-    /// The primary of a group that has never had a lease, when every site but readers answers and none takes writes: no lease has to be ended,
-    /// and the topology manager opens that site once this run has given the claim back.
+    /// The primary of a group that has never had a lease, if all sites except read-only ones respond and are fenced. No
+    /// lease needs to be revoked, and the topology manager makes that site writable once this run has released the
+    /// claim.
     async fn never_opened(&self, group: &Group) -> Option<SiteName> {
         let sites = group.spec.sites.iter().filter(|site| site.role != SiteRole::ReadOnly);
-        let looks = sites.map(|site| probe::detect(self.ctx, site, LOOK));
+        let looks = sites.map(|site| probe::detect(self.ctx, site, PROBE_TIMEOUT));
         let answers = futures::future::join_all(looks).await;
         let is_fenced = |look: &Look| matches!(look, Look::Answered(answer) if answer.is_fenced());
         let known = self
@@ -265,13 +275,13 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
             .command
             .source
             .clone()
-            .or_else(|| healing::last_failover_target(group));
+            .or_else(|| follow_up::last_failover_target(group));
         known.filter(|_| answers.iter().all(is_fenced))
     }
 
-    /// The site that answers as a primary, of those that may be it: the one that the loss names, the one on the record, and the lease's
-    /// holder.
-    async fn serving(&self, group: &Group, holder: Option<&SiteName>) -> Option<SiteName> {
+    /// The site that accepts writes, among the possible primaries: the site reported lost, the active site in the
+    /// status, and the lease holder.
+    async fn find_writable_site(&self, group: &Group, holder: Option<&SiteName>) -> Option<SiteName> {
         let may_be: BTreeSet<&SiteName> = [&self.given.command.source, &group.status.active_site]
             .into_iter()
             .flatten()
@@ -281,7 +291,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
             .into_iter()
             .filter_map(|name| group.site(name))
             .map(|site| async {
-                match probe::detect(self.ctx, site, LOOK).await {
+                match probe::detect(self.ctx, site, PROBE_TIMEOUT).await {
                     Look::Answered(answer) if answer.serves_writes() => Some(site.name.clone()),
                     Look::Answered(_) | Look::Saturated(_) | Look::Silent(_) => None,
                 }
@@ -301,8 +311,9 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
         })
     }
 
-    /// What proves that the former holder takes no writes any more. Most likely it is dead or cut off, so it is asked last; but first where
-    /// it is only read-only, so that its followers go on to receive what it still has.
+    /// Seeks proof that the former holder no longer accepts writes. The former holder is most likely down or
+    /// partitioned, so it is probed last. If it is merely read-only, it is probed first, so that its replicas can keep
+    /// receiving its remaining transactions.
     async fn proofs(&self, group: &Group, waiter: &Waiter) -> (Option<ServerUuid>, Option<AckersStopped>) {
         let run = group.status.emergency.as_deref();
         let answers = run.is_some_and(|run| run.cause == EmergencyCause::NoWriter);
@@ -319,13 +330,14 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
 
     async fn prepared(&self, group: &Group, waiter: &Waiter) -> Vec<String> {
         match group.site(&waiter.former_holder().site) {
-            Some(site) => prepared::at(self.ctx, site, LOOK).await,
+            Some(site) => prepared::at(self.ctx, site, PROBE_TIMEOUT).await,
             None => Vec::new(),
         }
     }
 
-    /// The old primary has stopped, but for what is prepared there. A coordinator that lives commits that within moments, and other sites can
-    /// receive it then. A group without a writer waits no longer than a fence's grace for one (X-FEN-04, X-NOW-01).
+    /// Whether to keep waiting for XA transactions that are prepared on the stopped old primary. A live coordinator
+    /// commits them within moments, and other sites can then receive them. Because writes are down, the wait is limited
+    /// to `fenceGrace` (X-FEN-04, X-NOW-01).
     fn awaits_coordinator(&mut self, group: &Group) -> bool {
         if self.prepared.is_empty() {
             return false;
@@ -335,9 +347,10 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
         now.saturating_sub(since) < group.spec.planned_failover.fence_grace.get()
     }
 
-    /// Consents that are still missing, asked for all at once.
+    /// Requests all missing consents concurrently.
     async fn consents(&self, group: &Group, waiter: &Waiter) -> Vec<(SiteName, Consented, MonotonicTime)> {
-        // A candidate that came since the holder was cut off knows nothing of its promises; those that it asks for them do.
+        // A candidate added after the holder was partitioned knows nothing of the promises made to it. The peers named
+        // in the lease do, so ask them too.
         let former = &waiter.former_holder().site;
         let peers = waiter.peers().filter_map(|site| group.site(site));
         let asked: BTreeMap<&SiteName, &SiteSpec> = candidates(group, waiter)
@@ -351,7 +364,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
             match self.sidecars.consent(&group.key, site, waiter.epoch()).await {
                 Ok(consented) => Some((site.name.clone(), consented, self.now())),
                 Err(error) => {
-                    tracing::debug!(group = %group.key, site = %site.name, %error, "no consent");
+                    tracing::debug!(group = %group.key, site = %site.name, %error, "could not get the sidecar's consent");
                     None
                 }
             }
@@ -359,15 +372,16 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
         futures::future::join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// A live read of the former holder's server under its authority lock: only there does a fence prove anything.
+    /// Confirms that the former holder's server is fenced. Only a live read under the server's role lock counts as
+    /// proof.
     async fn fence(&self, group: &Group, waiter: &Waiter) -> Option<ServerUuid> {
         let holder = waiter.former_holder();
         let site = group.site(&holder.site)?;
-        match probe::detect(self.ctx, site, LOOK).await {
+        match probe::detect(self.ctx, site, PROBE_TIMEOUT).await {
             Look::Answered(answer) if answer.is_fenced() && answer.server_uuid == holder.server_uuid => {}
             Look::Answered(_) | Look::Saturated(_) | Look::Silent(_) => return None,
         }
-        let deadline = self.ctx.clock.now().after(AUTHORITY);
+        let deadline = self.ctx.clock.now().after(ROLE_LOCK_TIMEOUT);
         let taken = self
             .ctx
             .authority(&holder.site, &self.given.about, deadline, self.cancel)
@@ -376,15 +390,16 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
         let answer = session.observe().await.ok()?;
         let proven = (answer.is_fenced() && answer.server_uuid == holder.server_uuid).then_some(answer.server_uuid);
         if proven.is_some() && answer.offline_mode {
-            // Replicas are shut out with all other clients, and it may have what none of them has yet.
+            // `offline_mode` also blocks replicas, and this server may have transactions that none of them has yet.
             session.let_in().await.ok()?;
         }
-        self.ctx.give_back(session).await;
+        self.ctx.release_role_lock(session).await;
         proven
     }
 
-    /// The holder may have released the lease since, or another program may have written it: then it is revoked over that.
-    async fn released_meanwhile(&self, group: &Group, waiter: Waiter) -> Result<Waiter, EmergencyWaiting> {
+    /// Revokes the lease again if it has changed: the holder may have released it, or another controller may have
+    /// written it.
+    async fn revoke_again_if_changed(&self, group: &Group, waiter: Waiter) -> Result<Waiter, EmergencyWaiting> {
         let Ok(Some(lease)) = self.ctx.store.read_lease(&group.key).await else {
             return Ok(waiter);
         };
@@ -415,7 +430,8 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
             Verdict::Open(proof) => Some(proof),
             Verdict::Wait { .. } | Verdict::NoConsent { .. } => None,
         });
-        // What stops the former holder for good needs no candidate's consent: it may be the one to open again.
+        // Proof that the former holder has stopped for good needs no candidate's consent. The former holder may itself
+        // be the site that is made writable again.
         if let Some(proof) = waiter.stopped().or_else(|| open.cloned()) {
             if self.awaits_coordinator(group) {
                 return Ok(None);
@@ -444,33 +460,34 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
         });
         match waits {
             Some(_) if self.given.command.revoked.is_none() => {
-                if self.told != Some(EmergencyWaitReason::LeaseNotEnded) {
-                    self.told = Some(EmergencyWaitReason::LeaseNotEnded);
-                    self.say(Fact::LeaseRevoked(revoked)).await;
+                if self.reported_reason != Some(EmergencyWaitReason::LeaseNotEnded) {
+                    self.reported_reason = Some(EmergencyWaitReason::LeaseNotEnded);
+                    self.report_fact(Fact::LeaseRevoked(revoked)).await;
                 }
                 Ok(None)
             }
             Some(_) => Ok(None),
             None => Err(EmergencyWaiting {
                 reason: EmergencyWaitReason::ConsentMissing,
-                // Without the epoch: a detail that changes with each revocation would make a record each time.
-                detail: "no candidate's sidecar has consented to the end of the write lease".to_owned(),
+                // The epoch is left out: a detail that changed with each revocation would cause a status write each
+                // time.
+                detail: "no candidate's sidecar has consented to the revocation of the write lease".to_owned(),
             }),
         }
     }
 
-    /// Each reason is told once in a row; what is told again would only be a write.
-    async fn tell(&mut self, waiting: EmergencyWaiting) {
-        if self.told == Some(waiting.reason) {
+    /// Reports a wait reason unless it is the same as the last one. A repeat would only cause a needless write.
+    async fn report_wait(&mut self, waiting: EmergencyWaiting) {
+        if self.reported_reason == Some(waiting.reason) {
             return;
         }
-        self.told = Some(waiting.reason);
-        self.say(Fact::EmergencyWaiting(waiting)).await;
+        self.reported_reason = Some(waiting.reason);
+        self.report_fact(Fact::EmergencyWaiting(waiting)).await;
     }
 
-    async fn say(&self, fact: Fact) {
+    async fn report_fact(&self, fact: Fact) {
         if let Err(error) = self.bus.tell(&self.given.about, fact).await {
-            tracing::debug!(%error, "progress was not told");
+            tracing::debug!(%error, "could not report progress");
         }
     }
 
@@ -481,8 +498,8 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
 
 enum Begun {
     Waiter(Box<Waiter>),
-    Told(Fact),
-    /// This process does not see yet whether the primary is lost.
+    Finished(Fact),
+    /// This process cannot tell yet whether the primary is lost.
     NotYet,
 }
 
@@ -496,8 +513,8 @@ fn candidates<'a>(group: &'a Group, waiter: &'a Waiter) -> impl Iterator<Item = 
         .filter(move |site| site.role == SiteRole::PrimaryCandidate && site.name != *former)
 }
 
-/// A candidate as the waiter tells it from the former holder, which is another site. Its server counts when the lease is given
-/// to it, not here.
+/// An identity that the waiter can distinguish from the former holder. The site name is enough: the candidate's server
+/// UUID matters only when the lease is granted to it.
 fn identity(waiter: &Waiter, site: &SiteSpec) -> HolderIdentity {
     HolderIdentity::new(site.name.clone(), waiter.former_holder().server_uuid)
 }

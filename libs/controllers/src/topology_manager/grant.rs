@@ -1,12 +1,14 @@
-//! The claim's probes: every site live, again and again, until they pass or the record moves on.
+//! The checks before a claim is granted. All sites are probed repeatedly until the checks pass or the run moves on.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::claim;
-use bloodraven_failover::judge::{self, Grant};
-use bloodraven_failover::lag::LagWatch;
-use bloodraven_failover::{deadlines, fitness, preflight as judgement, waits};
+use bloodraven_failover::checks::judge::{self, Grant};
+use bloodraven_failover::checks::lag::LagWatch;
+use bloodraven_failover::checks::preflight as judgement;
+use bloodraven_failover::checks::waits::AdmissionWait;
+use bloodraven_failover::ownership::claim;
+use bloodraven_failover::{deadlines, fitness};
 use bloodraven_ports::{Actor, Bus, Clock, Database, GroupStore, PresenceReply, Sidecars};
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::fact::{Fact, Granted, Waiting};
@@ -19,15 +21,16 @@ use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext
 use crate::topology_manager::cache_check::{self, NotGranted};
 use crate::topology_manager::preflight::{self, PreflightRequest};
 
-/// The programs that a run needs once its source is fenced.
+/// The controllers that a run needs once its source is fenced.
 const NEEDED_AFTER_FENCE: [&str; 4] = ["fencer", "lag-watcher", "promoter", "publisher"];
-/// Between two looks while the claim is not granted.
-const PAUSE: Duration = Duration::from_millis(250);
+/// How often the checks are repeated while the claim is not granted.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Probes until the claim can be granted (PF-ADM-11). Each new reason to wait is told once, and the grant ends it.
+/// Repeats the checks until the claim can be granted (PF-ADM-11). Each new wait reason is reported once, and the grant
+/// clears it.
 ///
 /// # Errors
-/// [`Refused`] when the record no longer asks for it.
+/// [`Refused`] when the status no longer calls for this command.
 pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sidecars>(
     ctx: &StepContext<D, S, C>,
     (bus, sidecars): (&B, &P),
@@ -36,29 +39,25 @@ pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sideca
 ) -> Result<Fact, Refused> {
     let mut group = ctx.store.get(&given.about.group).await.map_err(Refused::Gone)?;
     claim::check_live(&group, &given.about, Some(given.command.deadline), ctx.clock.now())?;
-    let recorded = group
+    let last_reported = ctx.admissions.with(given.about.run_id, |seen| seen.reported.clone());
+    let mut reported = group
         .run()
-        .map(|run| (run.admission.wait_reason, run.admission.wait_detail.clone()));
-    let mut told = recorded.and_then(|(reason, detail)| {
-        Some(Waiting {
-            reason: reason?,
-            detail: detail?,
-        })
-    });
+        .and_then(|run| AdmissionWait::recorded(&run.admission, last_reported));
     let turn = ctx.admissions.with(given.about.run_id, |seen| Arc::clone(&seen.turn));
-    let is_left = || cancel.is_set() && !cancel.process_ends();
+    let is_superseded = || cancel.is_set() && !cancel.is_shutting_down();
     loop {
         let found = {
             let _turn = turn.lock().await;
-            if is_left() {
+            if is_superseded() {
                 return Err(Refused::Cancelled);
             }
-            look(ctx, (bus, sidecars), (given, &group)).await
+            check_once(ctx, (bus, sidecars), (given, &group)).await
         };
         match found {
             Ok(granted) => {
                 let now = ctx.store.get(&given.about.group).await.map_err(Refused::Gone)?;
-                // The record may have moved on by what this look has found before: what it finds now still holds.
+                // The status may have advanced because of this command's earlier reports. The current result still
+                // holds.
                 if is_assessed_alike(&now, &group) {
                     return Ok(Fact::Granted(granted));
                 }
@@ -67,33 +66,37 @@ pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sideca
                 group = now;
                 continue;
             }
-            // The command that has followed says what is waited for: two that tell of different things would replace each other for ever.
-            Err(_) if is_left() => return Err(Refused::Cancelled),
+            // The command that replaced this one reports the wait reason. Two commands that reported different reasons
+            // would replace each other forever.
+            Err(_) if is_superseded() => return Err(Refused::Cancelled),
             Err(NotGranted::Refused(refused)) => return Ok(Fact::Refused(refused)),
-            Err(NotGranted::Waiting(waiting)) => {
-                if told.as_ref().is_none_or(|told| waits::is_news(told, &waiting)) {
-                    if let Err(error) = bus.tell(&given.about, Fact::Waiting(waiting.clone())).await {
-                        tracing::debug!(%error, "the wait was not told");
-                    }
-                    told = Some(waiting);
+            Err(NotGranted::Waiting(wait)) => {
+                let same = reported.take().filter(|reported| wait.is_same_as(reported));
+                let is_new = same.is_none();
+                reported = Some(same.map_or_else(|| wait.clone(), |same| same.with_causes_of(wait.clone())));
+                // Before the report, which starts the next command.
+                ctx.admissions
+                    .with(given.about.run_id, |seen| seen.reported.clone_from(&reported));
+                if is_new && let Err(error) = bus.tell(&given.about, Fact::Waiting(wait.waiting)).await {
+                    tracing::debug!(%error, "could not report the wait reason");
                 }
             }
         }
-        if cancel.process_ends() {
-            // The last fact that this process tells: so the record says why the sites are not looked at any more (PF-ADM-12).
+        if cancel.is_shutting_down() {
+            // This process's last report, so that the status explains why the checks have stopped (PF-ADM-12).
             let waiting = Waiting {
                 reason: WaitReason::ManagerRetiring,
-                detail: "the topology manager ends; its successor goes on".to_owned(),
+                detail: "the topology manager is shutting down; its successor will continue".to_owned(),
             };
             if let Err(error) = bus.tell(&given.about, Fact::Waiting(waiting)).await {
-                tracing::debug!(%error, "the end was not told");
+                tracing::debug!(%error, "could not report the shutdown");
             }
         }
         if cancel.is_set() || ctx.clock.now() >= given.command.deadline {
             return Err(Refused::Cancelled);
         }
-        ctx.clock.sleep(PAUSE).await;
-        // What is in the way may be a site that an administrator has since given another address or role, paused, or taken out.
+        ctx.clock.sleep(CHECK_INTERVAL).await;
+        // The obstacle may be a site that an administrator has since paused, removed, or given another address or role.
         if let Ok(now) = ctx.store.get(&given.about.group).await
             && !is_assessed_alike(&now, &group)
         {
@@ -109,17 +112,18 @@ fn is_assessed_alike(one: &Group, other: &Group) -> bool {
     one.spec == other.spec && one.spec.sites.iter().all(is_alike)
 }
 
-/// One look: whether everything is ready, and then, since that is what the outage lasts for, how the target follows.
-async fn look<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
+/// One round of checks. The target's lag is measured last, because it determines the length of the write outage.
+async fn check_once<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     ctx: &StepContext<D, S, C>,
     clients: (&B, &P),
     (given, group): (&GivenCommand<ProbeGrant>, &Group),
 ) -> Result<Granted, NotGranted> {
     let run = given.about.run_id;
-    let granted = match ready(ctx, clients, (given, group)).await {
+    let granted = match check_readiness(ctx, clients, (given, group)).await {
         Ok(granted) => granted,
         Err(waiting) => {
-            // What the source commits while something is in the way has to be applied as well.
+            // Restart the lag measurement: the target must also apply everything that the source commits during the
+            // wait.
             ctx.admissions.with(run, |seen| seen.lag = LagWatch::default());
             return Err(waiting);
         }
@@ -132,31 +136,36 @@ async fn look<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
         detail,
     })?;
     if following.purged > 0 {
-        return Err(Waiting {
+        let waiting = Waiting {
             reason: WaitReason::TargetNotReady,
-            detail: preflight::never_complete(group, (&granted.source, target), following.purged),
-        }
-        .into());
+            detail: preflight::purged_gap_message(group, (&granted.source, target), following.purged),
+        };
+        return Err(NotGranted::Waiting(AdmissionWait::with_measurement(
+            waiting,
+            "purged binary logs",
+        )));
     }
-    // A target that takes longer than is left to show that it comes no nearer has had its time.
+    // If the deadline leaves no time for another measurement, do not wait for the lag to settle.
     let is_last = |by: Duration| ctx.clock.now().after(by) >= given.command.deadline;
     match following.behind {
         Some(behind) if behind.by <= limit.get() && (behind.is_settled || is_last(behind.by)) => {
-            Ok(still_granted(ctx, (given, group), granted).await?)
+            Ok(recheck_grant(ctx, (given, group), granted).await?)
         }
         Some(_) | None => Err(Waiting {
             reason: WaitReason::TargetLagging,
             detail: format!(
-                "target \"{target}\" has still to apply what \"{}\" had executed when it was asked; it may be {limit} behind \
-                 (maxLagAtFence)",
+                "target \"{target}\" has not caught up with \"{}\" yet; the lag limit is {limit} \
+                 (spec.plannedFailover.maxLagAtFence)",
                 granted.source
             ),
-        }.into()),
+        }
+        .into()),
     }
 }
 
-/// Asks the sites once more: on slow servers their first answers are old by now, and a grant is evidence of its moment.
-async fn still_granted<D: Database, S: GroupStore, C: Clock>(
+/// Probes the sites again. On slow servers the first responses are stale by now, and a grant must rest on fresh
+/// evidence.
+async fn recheck_grant<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     (given, group): (&GivenCommand<ProbeGrant>, &Group),
     granted: Granted,
@@ -170,14 +179,14 @@ async fn still_granted<D: Database, S: GroupStore, C: Clock>(
         }),
         Grant::Granted(now) => Err(Waiting {
             reason: WaitReason::AuthorityUnsettled,
-            detail: format!("another server has taken the place of the one at \"{}\"", now.source),
+            detail: format!("the server at \"{}\" was replaced during the checks", now.source),
         }),
         Grant::Waiting(waiting) => Err(waiting),
     }
 }
 
-/// The sites' answers, then everything that the pre-checks name.
-async fn ready<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
+/// Probes the sites, then runs the preflight checks.
+async fn check_readiness<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     ctx: &StepContext<D, S, C>,
     (bus, sidecars): (&B, &P),
     (given, group): (&GivenCommand<ProbeGrant>, &Group),
@@ -197,8 +206,8 @@ async fn ready<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
         }
         .into());
     }
-    if let Some(waiting) = unfit_program(&ctx.clock, bus, group).await {
-        return Err(waiting.into());
+    if let Some(wait) = check_controllers(&ctx.clock, bus, group).await {
+        return Err(NotGranted::Waiting(wait));
     }
     // Before the servers are checked, since that may end sessions on the source for a run that the cache refuses.
     let cache_skip_reason = cache_check::admit((ctx, bus), (given, group), &granted.source).await?;
@@ -216,15 +225,16 @@ async fn ready<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
         reason: WaitReason::PeerUnreadable,
         detail,
     })?;
-    judgement::waiting(&findings).map_or_else(
-        || Ok(judgement::qualified(granted, &findings)),
-        |waiting| Err(waiting.into()),
-    )
+    match AdmissionWait::for_findings(&findings) {
+        Some(wait) => Err(NotGranted::Waiting(wait)),
+        None => Ok(judgement::qualified(granted, &findings)),
+    }
 }
 
-/// A program that carries out the run's later steps and gives no sign of life: without it the run could not go on, and the source would be
-/// fenced for nothing. Or one whose clock is off: it would take each deadline for one that has passed, or for one that never does.
-async fn unfit_program<C: Clock, B: Bus>(clock: &C, bus: &B, group: &Group) -> Option<Waiting> {
+/// Checks the controllers that run the later steps. If one does not respond, the run could not continue and the source
+/// would be fenced for nothing. If one's clock is skewed, it would treat every deadline as already passed, or as never
+/// reached.
+async fn check_controllers<C: Clock, B: Bus>(clock: &C, bus: &B, group: &Group) -> Option<AdmissionWait> {
     let cached = group.run().is_some_and(|run| run.settings.dragonfly.is_some());
     let needed = NEEDED_AFTER_FENCE
         .iter()
@@ -242,34 +252,39 @@ async fn unfit_program<C: Clock, B: Bus>(clock: &C, bus: &B, group: &Group) -> O
         .map(|(name, ..)| *name)
         .collect();
     if !silent.is_empty() {
-        return Some(Waiting {
-            reason: WaitReason::ExecutorAbsent,
-            detail: format!("no sign of life of {}", silent.join(", ")),
-        });
+        return Some(
+            Waiting {
+                reason: WaitReason::ExecutorAbsent,
+                detail: format!("no response from {}", silent.join(", ")),
+            }
+            .into(),
+        );
     }
     let apart: Vec<String> = signs
         .iter()
         .filter_map(|(name, sign, asked)| match sign {
-            PresenceReply::Ready(Some(theirs)) => apart(name, *theirs, *asked),
+            PresenceReply::Ready(Some(theirs)) => describe_clock_skew(name, *theirs, *asked),
             PresenceReply::Ready(None) | PresenceReply::NotReady | PresenceReply::Absent => None,
         })
         .collect();
-    (!apart.is_empty()).then(|| Waiting {
+    let waiting = Waiting {
         reason: WaitReason::PreflightFailed,
-        detail: format!("{}; synchronise them", apart.join("; ")),
-    })
+        detail: format!("{}; synchronise the clocks", apart.join("; ")),
+    };
+    (!apart.is_empty()).then(|| AdmissionWait::with_measurement(waiting, "clock skew"))
 }
 
-/// How far a clock that was read between two moments of ours is off at least, when that is too far.
-fn apart(name: &str, theirs: Timestamp, (before, after): (Timestamp, Timestamp)) -> Option<String> {
+/// Describes the skew of a controller's clock if it exceeds the limit. `theirs` was read between the local times
+/// `before` and `after`, so the result is a lower bound.
+fn describe_clock_skew(name: &str, theirs: Timestamp, (before, after): (Timestamp, Timestamp)) -> Option<String> {
     let (ahead, behind) = (theirs.since(after), before.since(theirs));
-    let told = |by: Duration, where_to: &str| {
-        (by > deadlines::EVIDENCE).then(|| {
+    let describe = |by: Duration, where_to: &str| {
+        (by > deadlines::GRANT_MAX_AGE).then(|| {
             format!(
                 "the clock of {name} is {}s {where_to} that of topology-manager",
                 by.as_secs()
             )
         })
     };
-    told(ahead, "ahead of").or_else(|| told(behind, "behind"))
+    describe(ahead, "ahead of").or_else(|| describe(behind, "behind"))
 }

@@ -1,17 +1,20 @@
-//! One group: the looks at its sites, together, as `status.sites` and `status.activeSite`.
+//! One group's tasks. Combines the probes of its sites into `status.sites` and `status.activeSite`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::detection::{Look, PrimarySight, SiteDetector};
 use bloodraven_failover::fitness::{self, Tracker, code};
-use bloodraven_failover::{claim, history, reclone, recovery, topology};
+use bloodraven_failover::health::detection::{Look, PrimarySight, SiteDetector};
+use bloodraven_failover::health::topology;
+use bloodraven_failover::ownership::claim;
+use bloodraven_failover::repair::{reclone, rejoin};
+use bloodraven_failover::status::history;
 use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars, SitesUpdate};
+use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::words::{ConvergenceReason, RecoveryState};
 use bloodraven_types::{EmergencyFailover, Group, Phase, SiteName, SiteState, Timestamp};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -30,47 +33,49 @@ use super::site::{Site, SiteChange, SiteUpdate};
 use super::steps::Generation;
 use crate::common::step_context::StepContext;
 
-const NEWS: usize = 64;
+const UPDATE_QUEUE_CAPACITY: usize = 64;
 
-/// Tells programs that ask on the bus that a group is looked after, and whether every site was looked at.
+/// Replies to presence requests on the bus: the group has a topology manager, which is ready once it has probed every
+/// site.
 pub trait Presence: Send + 'static {
-    /// Answers the next question. False once no question can come any more. Cancel safe.
+    /// Replies to the next request. Returns `false` once no more requests can arrive. Cancel safe.
     fn answer(&mut self, is_ready: bool) -> impl Future<Output = bool> + Send;
 }
 
-/// What the tasks of a group work with.
+/// The clients and state shared by a group's tasks.
 #[derive(Clone)]
 pub struct GroupContext<D: Database, S: GroupStore, C: Clock, B, K> {
-    /// The servers, the group and the time.
+    /// The database sessions, the group store and the clock.
     pub ctx: StepContext<D, S, C>,
-    /// Where a loss is told.
+    /// The bus on which a primary loss is reported.
     pub bus: B,
     /// The sites' sidecars.
     pub sidecars: K,
-    /// What is seen, for the commands that this process carries out.
+    /// The latest probe results, shared with this process's command handlers.
     pub latest_probes: LatestProbes,
-    /// Makes the ids of emergencies.
+    /// Generates run IDs for emergency failovers.
     pub ids: RunIds,
-    /// The owner of the claim for a repair: this life of this process, so that two replicas are two.
+    /// The claim owner for repairs. Unique to this process, so that two controller pods never share a claim.
     pub owner: String,
-    /// Hears what is seen and done.
+    /// Receives observations and actions, for metrics.
     pub report: Reporter,
-    /// Ends the tasks.
+    /// Stops the tasks.
     pub cancel: CancellationToken,
 }
 
 /// A task and its name.
 pub type Task = (String, BoxFuture<'static, ()>);
 
-/// The tasks that look after one group, each for a loop of its own. They end with the token, or when the group's sender is dropped.
-/// `watch` gives each of them the group, and `seen` is told each change of what all sites say of the primary.
+/// Creates the tasks that manage one group, each with its own loop. They stop when the token is cancelled or the
+/// group's sender is dropped. `watch` gives each task a receiver for the group, and `seen` receives every change in the
+/// primary's observed state.
 pub fn tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P: Presence>(
     context: GroupContext<D, S, C, B, K>,
     mut watch: impl FnMut() -> watch::Receiver<Arc<Group>>,
     generation: Generation,
     (presence, seen): (BoxFuture<'static, Option<P>>, watch::Sender<PrimarySight>),
 ) -> Vec<Task> {
-    let (sender, news) = mpsc::channel(NEWS);
+    let (sender, news) = mpsc::channel(UPDATE_QUEUE_CAPACITY);
     let own = watch();
     let first = own.borrow().clone();
     let key = first.key.clone();
@@ -87,7 +92,8 @@ pub fn tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P: Prese
             report: Reporter::clone(report),
             cancel: cancel.clone(),
         };
-        // One channel per task: a channel wakes several receivers in random order, and the simulation has to be reproducible.
+        // One channel per task: a channel wakes several receivers in random order, and the simulation has to be
+        // reproducible.
         let ((answered, answers), (inspected, to_inspect)) = (watch::channel(false), watch::channel(false));
         tasks.push((
             format!("inspector {key} {}", site.name),
@@ -146,22 +152,22 @@ struct Topology<D: Database, S: GroupStore, C: Clock, B> {
     report: Reporter,
     _reset: GaugeReset,
     group: watch::Receiver<Arc<Group>>,
-    /// What all sites say of the primary, for the task that sets it right.
+    /// The primary's observed state, for the repair task.
     primary_sight: watch::Sender<PrimarySight>,
     detectors: BTreeMap<SiteName, SiteDetector>,
     converged: BTreeMap<SiteName, Converged>,
-    /// What keeps sites from doing their part of `spec.durability`.
+    /// Each site's semi-sync problem, if it cannot meet `spec.durability`.
     semi_sync: BTreeMap<SiteName, String>,
     fitness: Tracker,
     /// The topology generation at which each site's last successful probe began.
     generations: BTreeMap<SiteName, u64>,
-    /// What keeps sidecars from doing their part.
+    /// Each site's sidecar problem, if any.
     sidecars: BTreeMap<SiteName, Option<String>>,
-    /// When the certificates of the sites' sidecars end.
+    /// When each sidecar's certificate expires.
     certificates: BTreeMap<SiteName, Timestamp>,
-    /// When a site was last seen able to commit; at first, when looking began.
+    /// When a site was last seen able to commit. Initially, when probing started.
     written_at: Duration,
-    /// What is known of the sites, for the task that writes it.
+    /// The latest site status, for the task that writes it.
     updates: watch::Sender<Option<SitesUpdate>>,
 }
 
@@ -216,25 +222,26 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
     ) {
         let Some(mut presence) = presence.await else { return };
         loop {
-            let piece = tokio::select! {
+            let update = tokio::select! {
                 biased;
                 () = cancel.cancelled() => break,
-                // Questions are rare, and news never ends where the API server is slow: a manager that does not answer counts as gone.
+                // Presence requests go first. They are rare, site updates never let up when the API server is slow, and
+                // a manager that does not reply counts as absent.
                 open = presence.answer(self.knows_every_site()) => {
                     if open {
                         continue;
                     }
                     break;
                 }
-                piece = news.recv() => match piece {
-                    Some(piece) => piece,
+                update = news.recv() => match update {
+                    Some(update) => update,
                     None => break,
                 },
             };
             if self.group.has_changed().is_err() {
                 break;
             }
-            self.take_in(piece);
+            self.apply_update(update);
             let group = self.group.borrow().clone();
             let sight = self.losses.look(&group, &self.detectors, &self.fitness).await;
             self.primary_sight.send_if_modified(|known| {
@@ -242,34 +249,34 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                 *known = sight;
                 other
             });
-            self.tell_runs(&group);
-            self.observed(&group);
+            self.report_runs(&group);
+            self.publish_status(&group);
         }
     }
 
-    /// Whether a poll was completed: every site was looked at.
+    /// Whether every site has been probed and has a known state.
     fn knows_every_site(&self) -> bool {
         self.detectors
             .values()
             .all(|detector| detector.status().state != SiteState::Unknown)
     }
 
-    fn take_in(&mut self, news: SiteUpdate) {
+    fn apply_update(&mut self, news: SiteUpdate) {
         match news.what {
-            SiteChange::Look(look, generation) => self.looked(&news.site, &look, generation),
+            SiteChange::Look(look, generation) => self.apply_probe(&news.site, &look, generation),
             SiteChange::Inspected(inspection) => {
                 let (group, clock) = (self.group.borrow().clone(), &self.ctx.clock);
                 self.fitness
                     .inspected(&group, &news.site, *inspection, clock.now(), clock.monotonic());
             }
-            // What a follower has alone by a site that is the primary no more says nothing. What is known of it stays until the next one has
-            // judged.
+            // Divergence from a site that is no longer the primary means nothing. Keep the previous result until the
+            // replica has been compared with the new primary.
             SiteChange::Converged(primary, converged) => {
                 let is_moot = match self.writable_site() {
                     Some(writable) => writable != primary,
                     None => converged.divergent.is_some(),
                 };
-                // A primary that does not answer says nothing of a follower that could not follow it.
+                // A failed probe of the primary does not show that a replica no longer needs a reclone.
                 let was_judged = self.converged.get(&news.site).is_some_and(needs_reclone);
                 let says_nothing = converged.reason == ConvergenceReason::ProbeFailed && was_judged;
                 if !is_moot && !says_nothing {
@@ -292,7 +299,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         }
     }
 
-    fn looked(&mut self, name: &SiteName, look: &Look, generation: u64) {
+    fn apply_probe(&mut self, name: &SiteName, look: &Look, generation: u64) {
         let group = self.group.borrow().clone();
         let Some(site) = group.site(name) else { return };
         let Some(detector) = self.detectors.get_mut(name) else {
@@ -300,7 +307,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         };
         let before = detector.status().state;
         let mut spec = Cow::Borrowed(&group.spec);
-        // A site that the durable failover record names is expected to be writable: one look is enough.
+        // The target of the durable failover record is expected to be writable, so one probe is enough.
         if history::failover_record(&group)
             .ok()
             .flatten()
@@ -320,7 +327,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             Look::Answered(answer) => {
                 self.fitness.observed(&group, name, answer, now, monotonic);
                 self.generations.insert(name.clone(), generation);
-                // The primary follows none.
+                // The primary has no source to converge on.
                 if answer.serves_writes() {
                     self.converged.remove(name);
                 }
@@ -335,9 +342,9 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         (self.report)(&group.key, Report::Site(site.role, &status));
     }
 
-    /// Tells what an alert has to last for as long as it does: the status writer, which keeps the records, counts their ends alone, and may be
-    /// what a run waits for.
-    fn tell_runs(&self, group: &Group) {
+    /// Reports runs in progress and holds, for alerts that must last as long as the condition does. The status writer
+    /// cannot do this: it counts only completed runs, and may itself be the reason that a run is stuck.
+    fn report_runs(&self, group: &Group) {
         let planned = claim::live_run(group).is_some_and(|run| run.phase != Phase::Deferred);
         let emergency = group
             .status
@@ -349,8 +356,8 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         (self.report)(&group.key, Report::Held(claim::standing(group).is_some()));
     }
 
-    /// Gives what is known of the sites to the task that writes it.
-    fn observed(&mut self, group: &Group) {
+    /// Reports the sites' metrics and passes their status to the task that writes it.
+    fn publish_status(&mut self, group: &Group) {
         if !self.knows_every_site() {
             return;
         }
@@ -411,14 +418,14 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                 Some(status)
             })
             .collect();
-        topology::tell_one_server(&mut sites);
+        topology::report_duplicate_uuids(&mut sites);
         SitesUpdate {
             active_site: topology::active_site(group, &sites),
             sites,
         }
     }
 
-    /// The site that takes writes, when one does.
+    /// The site that accepts writes, if any.
     fn writable_site(&self) -> Option<SiteName> {
         let sites: Vec<SiteStatus> = self
             .detectors
@@ -430,7 +437,8 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
 
     fn add_convergence(&self, group: &Group, status: &mut SiteStatus, site: &SiteName) {
         let Some(converged) = self.converged.get(site).filter(|_| status.state == SiteState::ReadOnly) else {
-            // Without a primary no follower is judged. One that needs a copy still does: an emergency has to know it (report B14).
+            // Replicas are not compared while there is no primary. One that needed a reclone still does, and an
+            // emergency failover must know that (report B14).
             let mut known = group.status.sites.iter();
             let known = known.find(|known| known.name == status.name);
             let known = known.filter(|known| known.recovery_state == Some(RecoveryState::NeedsReclone));
@@ -443,11 +451,11 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         };
         status.source_convergence_state = Some(converged.state);
         status.source_convergence_reason = Some(converged.reason);
-        status.recovery_state = recovery::state(converged.state, converged.reason);
+        status.recovery_state = rejoin::state(converged.state, converged.reason);
         if let Some(divergent) = &converged.divergent {
             status.divergent_gtid = Some(divergent.to_string());
             status.divergent_transaction_count = Some(converge::transactions(divergent));
-            status.divergent_tail = Some(recovery::tail(group, site, divergent));
+            status.divergent_tail = Some(rejoin::tail(group, site, divergent));
         }
         if status.message.is_none() {
             status.message.clone_from(&converged.detail);
@@ -455,9 +463,9 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
     }
 }
 
-/// Whether only a copy brings the follower back.
+/// Whether the replica can only be recovered by a reclone.
 fn needs_reclone(converged: &Converged) -> bool {
-    recovery::state(converged.state, converged.reason) == Some(RecoveryState::NeedsReclone)
+    rejoin::state(converged.state, converged.reason) == Some(RecoveryState::NeedsReclone)
 }
 
 #[cfg(test)]

@@ -1,37 +1,39 @@
-//! What this process itself sees of each group's primary. A loss that a message tells is held against it before anything is taken from the
-//! primary: the message may be old, or of a sender that looks at no site (X-SEC-03). And since when its write lease is the same: what is known
-//! to be old already is not waited for again.
+//! This process's own latest view of each group's primary and write lease.
+//!
+//! A loss reported in a message is verified against this view before the primary's lease is revoked, because the
+//! message may be stale or come from a sender that probes no site (X-SEC-03). The view also records how long the lease
+//! has been unchanged, so that this time is not waited out again.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use bloodraven_failover::detection::PrimarySight;
+use bloodraven_failover::health::detection::PrimarySight;
 use bloodraven_types::{GroupKey, MonotonicTime, ResourceVersion, SiteName};
 
-/// What was seen last of each group that this process looks at.
+/// The latest observations of each group that this process probes.
 #[derive(Clone, Debug, Default)]
 pub struct LatestProbes(Arc<Mutex<BTreeMap<GroupKey, Seen>>>);
 
 #[derive(Debug, Default)]
 struct Seen {
     primary: Option<PrimarySight>,
-    /// The lease's version, and when this process had read it first.
+    /// The lease's version, and when this process first read it.
     lease: Option<(ResourceVersion, MonotonicTime)>,
 }
 
-/// What the latest sight says of a loss.
+/// How the latest probes bear on a reported primary loss.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LossEvidence {
-    /// Nothing speaks against it.
+    /// Nothing contradicts the loss.
     Credible,
-    /// This site takes writes, or is heard of by its replicas.
+    /// This site accepts writes, or its replicas still hear from it.
     Alive(SiteName),
-    /// The sites have not been looked at often enough to tell.
+    /// There have not been enough probes to decide.
     NotYet,
 }
 
 impl LatestProbes {
-    /// What the sites say now. Said before a loss is told, so that the procedure that ends the lease finds it here.
+    /// Records the primary's observed state. Call this before reporting a loss, so that the lease revocation finds it.
     pub fn saw(&self, group: &GroupKey, sight: &PrimarySight) {
         let mut latest_probes = self.lock();
         let seen = latest_probes.entry(group.clone()).or_default();
@@ -40,24 +42,25 @@ impl LatestProbes {
         }
     }
 
-    /// The lease's present version, and when it had been read first; none while the primary is seen well.
+    /// Records the lease's current version and when it was first read, or `None` while the primary is healthy.
     pub fn saw_lease(&self, group: &GroupKey, lease: Option<(ResourceVersion, MonotonicTime)>) {
         self.lock().entry(group.clone()).or_default().lease = lease;
     }
 
-    /// When this version of the lease was there at the latest, if this process has seen it.
+    /// A time by which this version of the lease already existed, if this process has seen it.
     pub fn lease_read_at(&self, group: &GroupKey, version: &ResourceVersion) -> Option<MonotonicTime> {
         let latest_probes = self.lock();
         let (seen, at) = latest_probes.get(group)?.lease.as_ref()?;
         (seen == version).then_some(*at)
     }
 
-    /// This process no longer looks at the group.
+    /// Forgets a group that this process no longer probes.
     pub fn forget(&self, group: &GroupKey) {
         self.lock().remove(group);
     }
 
-    /// What is to be believed of a loss of the group's primary. A process that does not look at the group has nothing against it.
+    /// Evaluates a reported loss of the group's primary. If this process does not probe the group, the loss is
+    /// credible.
     pub fn of_loss(&self, group: &GroupKey) -> LossEvidence {
         let latest_probes = self.lock();
         match latest_probes.get(group).and_then(|seen| seen.primary.as_ref()) {

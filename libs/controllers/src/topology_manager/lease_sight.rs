@@ -1,9 +1,9 @@
-//! What reads of the write lease show of a primary that does not answer.
+//! Watches the write lease for evidence about a primary that does not respond.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use bloodraven_failover::detection::LastPrimary;
+use bloodraven_failover::health::detection::LastPrimary;
 use bloodraven_ports::{Clock, Database, GroupStore, LeaseError};
 use bloodraven_types::emergency::LeaseSight;
 use bloodraven_types::{Group, LeaseState, MonotonicTime, ResourceVersion, WriteLease};
@@ -13,35 +13,35 @@ use futures::future::BoxFuture;
 use crate::common::step_context::StepContext;
 use crate::common::time::timeout;
 
-/// How long a probe waits for a read of the lease. A slower read continues in the background, and a later probe uses its answer.
-const LEASE_LOOK: Duration = Duration::from_millis(500);
-/// After a look at the lease that had no answer none is taken for so long: an API server that hangs must not slow the looks at
-/// the sites down (report B39).
-const LEASE_PAUSE: Duration = Duration::from_secs(2);
+/// How long a probe waits for a read of the lease. A slower read continues in the background, and a later probe uses
+/// its answer.
+const LEASE_READ_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long to skip lease reads after one fails. A hung API server must not slow down the site probes (report B39).
+const LEASE_READ_BACKOFF: Duration = Duration::from_secs(2);
 
 type Read = BoxFuture<'static, Result<Option<WriteLease>, LeaseError>>;
 
-/// What is remembered of one group's lease.
+/// Tracks one group's lease across reads.
 #[derive(Default)]
 pub(super) struct LeaseWatch {
-    /// The read that has not been answered yet. The mutex only makes the watch `Sync`.
+    /// The read that is still in flight. The mutex only makes the watch `Sync`.
     pending: Option<Mutex<Read>>,
-    /// What the last read showed.
+    /// The result of the last read.
     sight: Option<LeaseSight>,
     seen: Option<SeenLease>,
-    /// When the lease could not be read last.
-    silent_at: Option<Duration>,
+    /// When a read of the lease last failed.
+    failed_at: Option<Duration>,
 }
 
-/// The lease's version that was seen last.
+/// The last observed version of the lease.
 #[derive(Debug)]
 struct SeenLease {
     version: ResourceVersion,
-    /// Since when, on the monotonic clock, less the time in which it could not be read.
+    /// When the version was first seen, on the monotonic clock, moved forward by any time in which reads failed.
     since: Duration,
-    /// When it was read last.
+    /// When the version was last read.
     read_at: Duration,
-    /// Whether it took the place of another one that was seen, and names another site than the known primary.
+    /// Whether this version replaced another observed one, and its holder is not the known primary.
     renewed: bool,
 }
 
@@ -57,22 +57,22 @@ impl SeenLease {
 }
 
 impl LeaseWatch {
-    /// The primary answers: what was seen of the lease counts no more.
+    /// Discards the observations, because the primary responds again.
     pub(super) fn forget(&mut self) {
         self.pending = None;
         self.sight = None;
         self.seen = None;
     }
 
-    /// The version that was seen last, and since when.
+    /// The last observed version, and when it was first seen.
     pub(super) fn seen(&self) -> Option<(ResourceVersion, MonotonicTime)> {
         let seen = self.seen.as_ref()?;
         Some((seen.version.clone(), MonotonicTime::new(seen.since)))
     }
 
-    /// What reads of the lease show over time. Evidence, never proof.
+    /// Reads the lease and compares it with earlier reads. The result is evidence, never proof.
     ///
-    /// A group whose record names no primary gets `last` from the lease.
+    /// If the status names no primary, `last` is set from the lease.
     pub(super) async fn look<D: Database, S: GroupStore, C: Clock>(
         &mut self,
         ctx: &StepContext<D, S, C>,
@@ -83,26 +83,29 @@ impl LeaseWatch {
             return LeaseSight::None;
         }
         let began = ctx.clock.monotonic();
-        if self.silent_at.is_some_and(|at| began.saturating_sub(at) < LEASE_PAUSE) {
+        if self
+            .failed_at
+            .is_some_and(|at| began.saturating_sub(at) < LEASE_READ_BACKOFF)
+        {
             return LeaseSight::Unknown;
         }
         let (store, key) = (ctx.store.clone(), group.key.clone());
-        let (mut read, patience) = match self.pending.take() {
+        let (mut read, read_timeout) = match self.pending.take() {
             Some(read) => (
                 read.into_inner().unwrap_or_else(PoisonError::into_inner),
                 Duration::ZERO,
             ),
-            None => (async move { store.read_lease(&key).await }.boxed(), LEASE_LOOK),
+            None => (async move { store.read_lease(&key).await }.boxed(), LEASE_READ_TIMEOUT),
         };
         let answer = match (&mut read).now_or_never() {
-            None if !patience.is_zero() => timeout(&ctx.clock, patience, &mut read).await,
+            None if !read_timeout.is_zero() => timeout(&ctx.clock, read_timeout, &mut read).await,
             answer => answer,
         };
         let sight = match answer {
             Some(Ok(Some(lease))) => self.judge(lease, last, ctx.clock.monotonic()),
             Some(Ok(None)) => LeaseSight::None,
             Some(Err(_)) => {
-                self.silent_at = Some(ctx.clock.monotonic());
+                self.failed_at = Some(ctx.clock.monotonic());
                 LeaseSight::Unknown
             }
             None => {
@@ -115,7 +118,7 @@ impl LeaseWatch {
 
     fn judge(&mut self, lease: WriteLease, last: &mut LastPrimary, now: Duration) -> LeaseSight {
         if last.site.is_none() {
-            // A group whose record names no primary: the site that held the lease last was it.
+            // The status names no primary, so use the last lease holder.
             *last = LastPrimary {
                 site: Some(lease.holder.site.clone()),
                 server_uuid: Some(lease.holder.server_uuid),
@@ -124,10 +127,11 @@ impl LeaseWatch {
         if lease.state == LeaseState::Released {
             return LeaseSight::Released;
         }
-        // No sidecar could renew while the API server was silent, and a holder whose peers promised has gone on: that time does not count.
-        let was_silent = self.silent_at.take().is_some();
+        // Do not count time in which the API server was unreachable. No sidecar could renew then, and a holder with
+        // promises from its peers kept accepting writes.
+        let had_failed = self.failed_at.take().is_some();
         if let Some(seen) = &mut self.seen {
-            if was_silent {
+            if had_failed {
                 seen.since += now.saturating_sub(seen.read_at);
             }
             seen.read_at = now;
@@ -143,8 +147,8 @@ impl LeaseWatch {
                 }
             }
             Some(_) => {
-                // A repair that gives the lease to a primary which answers read-only is no sign of a writer that the topology manager
-                // cannot see.
+                // A repair may grant the lease to the known primary while it is still read-only. That does not indicate
+                // a writer hidden from the topology manager.
                 let unseen = last.site.as_ref() != Some(&lease.holder.site);
                 self.seen = Some(SeenLease::new(lease.version, now, unseen));
                 LeaseSight::Renewed

@@ -1,4 +1,4 @@
-//! What all looks say about the primary, and its loss, told to the status writer while it lasts.
+//! Derives the primary's state from all probes, and reports a loss to the status writer for as long as it lasts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,78 +6,81 @@ use std::time::Duration;
 
 use super::latest_probes::LatestProbes;
 use super::lease_sight::LeaseWatch;
-use bloodraven_failover::claim::{self, Claim};
-use bloodraven_failover::detection::{LastPrimary, PrimarySight, SiteDetector, primary};
+use bloodraven_failover::emergency;
 use bloodraven_failover::fitness::Tracker;
-use bloodraven_failover::without_writer::{self, WithoutWriter};
-use bloodraven_failover::{blocked_primary, emergency, history};
+use bloodraven_failover::health::blocked_primary;
+use bloodraven_failover::health::detection::{LastPrimary, PrimarySight, SiteDetector, primary};
+use bloodraven_failover::health::without_writer::{self, WithoutWriter};
+use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_failover::status::history;
 use bloodraven_ports::{Bus, Clock, Database, GroupStore};
 use bloodraven_types::GroupKey;
 use bloodraven_types::emergency::{LeaseSight, PrimaryBack, PrimaryLost};
+use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::FailoverRecord;
-use bloodraven_types::words::EmergencyPhase;
 use bloodraven_types::{
     EmergencyFailover, Epoch, EventReason, Fact, Group, Revision, RunId, RunRef, SiteName, SiteState,
 };
 
 use crate::common::step_context::StepContext;
 
-/// A loss that lasts is told this often: the record takes it in when what stood in its way is gone.
-const AGAIN: Duration = Duration::from_secs(1);
-/// A loss that was told for this long and is on no record is told to administrators too: the bus or the status writer is away.
-const UNHEARD: Duration = Duration::from_secs(5);
-/// How often administrators are told again.
-const REMIND: Duration = Duration::from_secs(30);
+/// How often an ongoing loss is reported again, so that it is recorded as soon as any obstacle is gone.
+const LOSS_REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// A reported loss that stays unrecorded for this long raises an Event: the bus or the status writer is down.
+const UNRECORDED_LOSS_THRESHOLD: Duration = Duration::from_secs(5);
+/// How often that Event is repeated.
+const UNRECORDED_LOSS_EVENT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Makes the id of each emergency that is told.
+/// Generates the run ID for each reported emergency.
 pub type RunIds = Arc<dyn Fn() -> RunId + Send + Sync>;
 
-/// Something about the sites is to be set right, and a planned failover owns them: its end comes first (PF-CLM-02).
-pub(super) fn deferred(group: &GroupKey, run: RunId) {
+/// Logs that an action on the sites must wait until the planned failover that holds the claim completes (PF-CLM-02).
+pub(super) fn log_deferred(group: &GroupKey, run: RunId) {
     tracing::warn!(%group, %run, "cross-site action deferred: planned failover in progress");
 }
 
-/// What is remembered of one group's primary.
+/// Tracks one group's primary and detects its loss.
 pub struct LossDetector<D: Database, S: GroupStore, C: Clock, B> {
     ctx: StepContext<D, S, C>,
     bus: B,
     ids: RunIds,
     last: LastPrimary,
-    /// The latest failover on record, and when it appeared there; no time for the one that was there at the start.
+    /// The latest recorded failover, and when it appeared in the status. The time is `None` if it was there at startup.
     failover: (Option<FailoverRecord>, Option<Duration>),
     lease: LeaseWatch,
-    told_at: Option<Duration>,
-    /// Under which id the loss is told.
+    reported_at: Option<Duration>,
+    /// The run ID under which the loss is reported.
     reported: Option<ReportedLoss>,
-    /// Since when the loss is told and not on record.
-    unheard_since: Option<Duration>,
-    /// When administrators were told so.
+    /// Since when the loss has been reported without being recorded.
+    unrecorded_since: Option<Duration>,
+    /// When the Event about an unrecorded loss was last emitted.
     reminded_at: Option<Duration>,
     sight: Option<&'static str>,
     debounce: Debounce,
-    /// The planned failover whose end the loss was last said to wait for.
+    /// The planned failover that was last logged as deferring the loss.
     deferred_by: Option<RunId>,
-    /// For how long no site has taken writes.
+    /// How long no site has accepted writes.
     without: WithoutWriter,
-    /// What is seen, for the procedure that ends a lease in this process.
+    /// Shares the observations with this process's lease revocation.
     latest_probes: LatestProbes,
 }
 
-/// A loss that is told.
+/// A loss that has been reported.
 #[derive(Debug)]
 struct ReportedLoss {
     run_id: RunId,
-    /// The lost site, and the group's epoch and latest emergency when the loss was first told.
+    /// The lost site, and the group's epoch and latest emergency failover when the loss was first reported.
     about: (Option<SiteName>, Epoch, Option<RunId>),
 }
 
-/// A sight that may be none, and since when it is seen. Each site is looked at in its own time, so while the role moves both of two sites
-/// can seem to take writes, or neither. No administrator is to be alerted for that.
+/// A possibly transient state, and when it was first seen. Sites are probed independently, so during a failover two
+/// sites can appear writable, or none. That must not alert anyone.
 #[derive(Debug, Default)]
 struct Debounce(Option<(&'static str, Duration)>);
 
 impl Debounce {
-    /// Whether the sight counts now: at once when it is certain, else when it has lasted until every site was looked at anew.
+    /// Whether the state counts now: immediately if it is certain, otherwise once it has outlasted a full round of
+    /// probes.
     fn counts(&mut self, sight: &'static str, certain: bool, now: Duration, interval: Duration) -> bool {
         let since = match self.0 {
             Some((doubtful, since)) if doubtful == sight => since,
@@ -89,19 +92,19 @@ impl Debounce {
 }
 
 impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
-    /// Remembers what the object says of the primary. `latest_probes` are told what is seen.
+    /// Starts from the primary named in the group's status. Observations are published to `latest_probes`.
     pub fn new((ctx, bus): (StepContext<D, S, C>, B), latest_probes: LatestProbes, ids: RunIds, group: &Group) -> Self {
         latest_probes.saw(&group.key, &PrimarySight::Undecided);
         Self {
             ctx,
             bus,
             ids,
-            last: remembered(group),
+            last: recorded_primary(group),
             failover: (group.status.last_failover.clone(), None),
             lease: LeaseWatch::default(),
-            told_at: None,
+            reported_at: None,
             reported: None,
-            unheard_since: None,
+            unrecorded_since: None,
             reminded_at: None,
             sight: None,
             debounce: Debounce::default(),
@@ -111,7 +114,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
         }
     }
 
-    /// After a look: judges, and tells a loss, or that there is none any more. Says what was seen.
+    /// Evaluates the primary's state after a probe, reports a loss or a recovery, and returns the state.
     pub async fn look(
         &mut self,
         group: &Group,
@@ -121,7 +124,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
         let now = self.ctx.clock.monotonic();
         if self.failover.0 != group.status.last_failover {
             self.failover = (group.status.last_failover.clone(), Some(now));
-            self.unheard_since = None;
+            self.unrecorded_since = None;
         }
         let healthy = primary(&group.spec, detectors, &self.last, LeaseSight::Unknown, now);
         let (sight, lease) = match healthy {
@@ -132,7 +135,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
                     .and_then(|(_, stall)| blocked_primary::loss(group, detectors, site, stall, self.ctx.clock.now()));
                 (blocked.map_or(healthy, PrimarySight::Lost), LeaseSight::Unknown)
             }
-            // The lease is read then: the sidecar of a site that does not answer may have given it back.
+            // Read the lease too: the sidecar of an unreachable site may have released it.
             PrimarySight::Undecided
             | PrimarySight::Alive { .. }
             | PrimarySight::Lost(_)
@@ -149,11 +152,13 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
         self.log(group, &sight, now);
         let lasting = self.without.look(group, &sight, now);
         if let Some(lost) = without_writer::loss(group, detectors, &self.last, (&sight, lease), lasting) {
-            self.lost(group, lost, now).await;
+            self.report_loss(group, lost, now).await;
         }
         match sight.clone() {
-            PrimarySight::Present(site) => self.present(group, detectors, site).await,
-            PrimarySight::Lost(lost) if emergency::can_deal_with(group, &lost) => self.lost(group, lost, now).await,
+            PrimarySight::Present(site) => self.handle_present(group, detectors, site).await,
+            PrimarySight::Lost(lost) if emergency::can_handle_loss(group, &lost) => {
+                self.report_loss(group, lost, now).await
+            }
             PrimarySight::Lost(_)
             | PrimarySight::Undecided
             | PrimarySight::Alive { .. }
@@ -165,15 +170,16 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
         sight
     }
 
-    /// An emergency that has changed nothing yet ends when its primary is back; one that has goes on.
-    async fn present(&mut self, group: &Group, detectors: &BTreeMap<SiteName, SiteDetector>, site: SiteName) {
+    /// Handles a healthy primary. An emergency failover that has changed nothing yet is told that the primary is back,
+    /// which ends it. One that has made changes continues.
+    async fn handle_present(&mut self, group: &Group, detectors: &BTreeMap<SiteName, SiteDetector>, site: SiteName) {
         self.last = LastPrimary {
             server_uuid: detectors.get(&site).and_then(|detector| detector.status().server_uuid),
             site: Some(site.clone()),
         };
-        self.told_at = None;
+        self.reported_at = None;
         self.reported = None;
-        self.unheard_since = None;
+        self.unrecorded_since = None;
         let waiting = group
             .status
             .emergency
@@ -184,17 +190,21 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
         }
     }
 
-    async fn lost(&mut self, group: &Group, lost: PrimaryLost, now: Duration) {
-        let is_news = emergency::is_news(group, &lost) && !self.was_replaced(group, &lost, now);
-        if !is_news || self.told_at.is_some_and(|at| now.saturating_sub(at) < AGAIN) {
+    async fn report_loss(&mut self, group: &Group, lost: PrimaryLost, now: Duration) {
+        let is_news = emergency::should_report_loss(group, &lost) && !self.was_replaced(group, &lost, now);
+        if !is_news
+            || self
+                .reported_at
+                .is_some_and(|at| now.saturating_sub(at) < LOSS_REPORT_INTERVAL)
+        {
             return;
         }
-        self.told_at = Some(now);
+        self.reported_at = Some(now);
         if let Claim::Planned { run_id } = claim::holder(group)
             && self.deferred_by != Some(run_id)
         {
             self.deferred_by = Some(run_id);
-            deferred(&group.key, run_id);
+            log_deferred(&group.key, run_id);
         }
         self.warn_if_unrecorded(group, &lost, now).await;
         let about = RunRef {
@@ -207,8 +217,9 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
         self.tell(&about, Fact::PrimaryLost(lost)).await;
     }
 
-    /// Whether the lost site has just been replaced. A whole promotion fits between two looks at its target, which seems read-only until the
-    /// next one: another emergency would overwrite the record of the first, and might revoke the new primary's lease.
+    /// Whether the lost site has just been replaced. A whole promotion can fit between two probes of its target, which
+    /// appears read-only until the next probe. A second emergency failover would overwrite the record of the first, and
+    /// might revoke the new primary's lease.
     fn was_replaced(&self, group: &Group, lost: &PrimaryLost, now: Duration) -> bool {
         let (Some(record), Some(since)) = &self.failover else {
             return false;
@@ -217,8 +228,9 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             && now.saturating_sub(*since) < without_writer::debounce(&group.spec)
     }
 
-    /// The id of the emergency that the loss begins, or has begun and that waits. It stays the same while the loss lasts, so that people see one
-    /// run and the stream keeps one message; an id of an emergency that has ended begins nothing.
+    /// The run ID of the emergency failover that this loss starts, or has started and that is waiting. The ID is stable
+    /// while the loss lasts, so that administrators see one run and the stream keeps one message. The ID of a completed
+    /// failover cannot start a new one.
     fn id_of(&mut self, group: &Group, lost: &PrimaryLost) -> RunId {
         let latest = group.status.emergency.as_deref();
         if let Some(waiting) = latest.filter(|run| run.phase == EmergencyPhase::Detected) {
@@ -236,7 +248,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
         }
     }
 
-    /// The bus brings the loss to the status writer. When nothing comes of it for a while, an Event of the group says so.
+    /// Emits an Event if the status writer has not recorded a reported loss within [`UNRECORDED_LOSS_THRESHOLD`].
     async fn warn_if_unrecorded(&mut self, group: &Group, lost: &PrimaryLost, now: Duration) {
         let on_record = group
             .status
@@ -244,21 +256,23 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             .as_deref()
             .is_some_and(EmergencyFailover::is_live);
         if on_record || matches!(claim::holder(group), Claim::Planned { .. }) {
-            self.unheard_since = None;
+            self.unrecorded_since = None;
             return;
         }
-        let since = *self.unheard_since.get_or_insert(now);
-        let lately = self.reminded_at.is_some_and(|at| now.saturating_sub(at) < REMIND);
-        if now.saturating_sub(since) < UNHEARD || lately {
+        let since = *self.unrecorded_since.get_or_insert(now);
+        let lately = self
+            .reminded_at
+            .is_some_and(|at| now.saturating_sub(at) < UNRECORDED_LOSS_EVENT_INTERVAL);
+        if now.saturating_sub(since) < UNRECORDED_LOSS_THRESHOLD || lately {
             return;
         }
         self.reminded_at = Some(now);
         let site = lost.source.as_ref().map_or("unknown", |site| site.as_str());
         let message = format!(
-            "the primary \"{site}\" is lost ({}), and bloodraven-status-writer does not take that in: it or the bus does not answer",
+            "the primary \"{site}\" is lost ({}), but bloodraven-status-writer has not recorded the loss; check that the status writer and the bus are running",
             lost.cause
         );
-        tracing::warn!(group = %group.key, site, "ALERT: the loss is told, and the status writer has not recorded it yet");
+        tracing::warn!(group = %group.key, site, "ALERT: the primary's loss was reported, but the status writer has not recorded it yet");
         self.ctx
             .store
             .emit(group, EventReason::EmergencyFailoverWaiting, &message)
@@ -267,11 +281,11 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
 
     async fn tell(&self, about: &RunRef, fact: Fact) {
         if let Err(error) = self.bus.tell(about, fact).await {
-            tracing::warn!(group = %about.group, %error, "the loss was not told; it is told again");
+            tracing::warn!(group = %about.group, %error, "could not report the primary's state; retrying");
         }
     }
 
-    /// Each sight is logged when it begins.
+    /// Logs each change of the primary's state.
     fn log(&mut self, group: &Group, sight: &PrimarySight, now: Duration) {
         let name = name(sight);
         let certain = !matches!(sight, PrimarySight::NoPrimary | PrimarySight::SplitBrain(_));
@@ -283,21 +297,21 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
         let group = &group.key;
         match sight {
             PrimarySight::Present(site) => tracing::info!(%group, %site, "the primary is present"),
-            PrimarySight::Undecided => tracing::info!(%group, before, "the primary is being looked for"),
+            PrimarySight::Undecided => tracing::info!(%group, before, "the primary's state is not determined yet"),
             PrimarySight::Alive { site, detail } => {
-                tracing::warn!(%group, %site, detail, "the primary does not answer us, and lives");
+                tracing::warn!(%group, %site, detail, "the primary is unreachable from the topology manager but still alive");
             }
             PrimarySight::Lost(lost) => {
                 let site = lost.source.as_ref().map_or("unknown", |site| site.as_str());
                 tracing::warn!(%group, site, cause = %lost.cause, lease = ?lost.lease, detail = lost.detail, "ALERT: the primary is lost");
             }
             PrimarySight::NoPrimary => {
-                tracing::warn!(%group, "ALERT: no site takes writes and none can be promoted by itself")
+                tracing::warn!(%group, "ALERT: no site is writable and none can be promoted automatically")
             }
-            PrimarySight::TotalLoss => tracing::warn!(%group, "ALERT: no site answers"),
-            PrimarySight::SplitBrain(sites) => tracing::warn!(%group, ?sites, "ALERT: more than one site takes writes"),
+            PrimarySight::TotalLoss => tracing::warn!(%group, "ALERT: no site responds"),
+            PrimarySight::SplitBrain(sites) => tracing::warn!(%group, ?sites, "ALERT: more than one site is writable"),
             PrimarySight::ForeignWritable(sites) => {
-                tracing::warn!(%group, ?sites, "ALERT: a site that is never promoted takes writes");
+                tracing::warn!(%group, ?sites, "ALERT: a site that is not a primary candidate is writable");
             }
         }
     }
@@ -316,8 +330,8 @@ fn name(sight: &PrimarySight) -> &'static str {
     }
 }
 
-/// The site that had the role before this process looked: the status' active site, else the one that was promoted last.
-fn remembered(group: &Group) -> LastPrimary {
+/// The primary before this process started probing: the active site in the status, or else the last promoted site.
+fn recorded_primary(group: &Group) -> LastPrimary {
     let active = group.status.active_site.clone();
     let site = active.or_else(|| {
         history::failover_record(group)
@@ -339,8 +353,8 @@ fn remembered(group: &Group) -> LastPrimary {
 mod tests {
     use super::*;
 
-    /// Two sites that seem to take writes for the moment in which the role moves alert no administrator, also not when it moves again
-    /// later; two that do so for longer than a round of looks do.
+    /// Two sites that appear writable only during a failover raise no alert, even across repeated failovers. Two sites
+    /// that stay writable for longer than a round of probes do.
     #[test]
     fn a_moving_role_is_no_split_brain() {
         let (mut debounce, interval) = (Debounce::default(), Duration::from_secs(1));

@@ -1,5 +1,5 @@
-//! What is seen to while the group is in order: reclones that were asked for, and the application's events. Tasks of their own, since
-//! their steps may take long and nothing urgent is to wait for them.
+//! Background maintenance of a healthy group: requested reclones and the application's scheduled events. Each has its
+//! own task, because the steps can be slow and must not delay anything urgent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,41 +16,44 @@ use super::report::{Report, Reporter};
 use crate::common::step_context::StepContext;
 use crate::common::time::timeout;
 
-/// How often a reclone that is under way is looked at.
-const LOOK: Duration = Duration::from_secs(1);
-/// The longest pause before a copy that did not begin is tried again.
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// How often the events of a primary that has not changed are looked at.
-const EVENTS: Duration = Duration::from_secs(10);
+/// How often a reclone in progress is checked, and how soon a reconciliation of scheduled events is retried.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The maximum backoff before a blocked reclone is retried.
+const MAX_RECLONE_BACKOFF: Duration = Duration::from_secs(30);
+/// How often the scheduled events are checked while the primary is unchanged.
+const EVENTS_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Sees to one group.
+/// Runs the maintenance tasks of one group.
 #[derive(Clone)]
 pub(crate) struct Maintenance<D: Database, S: GroupStore, C: Clock> {
     pub(crate) ctx: StepContext<D, S, C>,
     pub(crate) report: Reporter,
-    /// The owner of the claim: this life of this process.
+    /// The claim owner, unique to this process.
     pub(crate) owner: String,
 }
 
 impl<D: Database, S: GroupStore, C: Clock> Maintenance<D, S, C> {
-    /// Takes in requests to reclone a site and carries them out, until cancelled.
+    /// Accepts and executes reclone requests until cancelled.
     pub(crate) async fn reclones(self, mut group: watch::Receiver<Arc<Group>>, cancel: CancellationToken) {
-        let (mut pause, mut told) = (LOOK, None);
+        let (mut pause, mut last_logged) = (POLL_INTERVAL, None);
         loop {
             let known = group.borrow_and_update().clone();
             let asked = known.annotation(RECLONE_SITE).is_some();
-            let under_way = bloodraven_failover::reclone::live(&known).is_some();
+            let under_way = bloodraven_failover::repair::reclone::live(&known).is_some();
             if asked || under_way {
                 let step = self.reclone(&known, asked).await;
                 let blocked = step.err().map(|blocked| blocked.to_string());
                 pause = match &blocked {
-                    Some(_) => (pause * 2).min(LONGEST_PAUSE),
-                    None => LOOK,
+                    Some(_) => (pause * 2).min(MAX_RECLONE_BACKOFF),
+                    None => POLL_INTERVAL,
                 };
-                if let Some(blocked) = blocked.as_ref().filter(|blocked| told.as_ref() != Some(*blocked)) {
-                    tracing::warn!(group = %known.key, detail = blocked, "a reclone waits");
+                if let Some(blocked) = blocked
+                    .as_ref()
+                    .filter(|blocked| last_logged.as_ref() != Some(*blocked))
+                {
+                    tracing::warn!(group = %known.key, detail = blocked, "reclone is blocked");
                 }
-                told = blocked;
+                last_logged = blocked;
             }
             let next = async {
                 if asked || under_way {
@@ -77,32 +80,32 @@ impl<D: Database, S: GroupStore, C: Clock> Maintenance<D, S, C> {
         Ok(())
     }
 
-    /// Lets the application's events fire at whichever site is the primary, until cancelled.
+    /// Keeps the application's scheduled events enabled on the current primary until cancelled.
     pub(crate) async fn events(self, mut group: watch::Receiver<Arc<Group>>, cancel: CancellationToken) {
-        let mut told = None;
+        let mut last_logged = None;
         loop {
             let known = group.borrow_and_update().clone();
             let kept = schedule::reconcile(&self.ctx, &known.key, &self.owner).await;
-            let done = kept.is_ok() && bloodraven_failover::schedule::due(&known, &self.owner).is_some();
+            let done = kept.is_ok() && bloodraven_failover::repair::schedule::due(&known, &self.owner).is_some();
             match kept {
                 Ok(enabled) if !enabled.is_empty() => {
-                    tracing::info!(group = %known.key, site = ?known.status.active_site, ?enabled, "events fire at the new primary");
+                    tracing::info!(group = %known.key, site = ?known.status.active_site, ?enabled, "enabled scheduled events on the new primary");
                 }
                 Ok(_) => {}
                 Err(blocked) => {
                     let blocked = Some(blocked.to_string());
-                    if told != blocked {
-                        tracing::warn!(group = %known.key, detail = blocked, "the events of the primary are not seen to");
+                    if last_logged != blocked {
+                        tracing::warn!(group = %known.key, detail = blocked, "cannot reconcile the primary's scheduled events");
                     }
-                    told = blocked;
+                    last_logged = blocked;
                 }
             }
             if done {
-                told = None;
+                last_logged = None;
             }
-            let wait = if done { EVENTS } else { LOOK };
+            let wait = if done { EVENTS_POLL_INTERVAL } else { POLL_INTERVAL };
             if cancel
-                .run_until_cancelled(news(&self.ctx.clock, &mut group, &known, wait))
+                .run_until_cancelled(wait_for_new_primary(&self.ctx.clock, &mut group, &known, wait))
                 .await
                 != Some(true)
             {
@@ -112,9 +115,14 @@ impl<D: Database, S: GroupStore, C: Clock> Maintenance<D, S, C> {
     }
 }
 
-/// Waits until another site is the primary than when the group was `last` looked at, whatever came of that look, or for so
-/// long. Whether there is still a group to look after.
-async fn news<C: Clock>(clock: &C, group: &mut watch::Receiver<Arc<Group>>, last: &Group, wait: Duration) -> bool {
+/// Waits until the active site differs from the one in `last`, or for at most `wait`, whatever the result of the last
+/// pass. Returns whether the group still exists.
+async fn wait_for_new_primary<C: Clock>(
+    clock: &C,
+    group: &mut watch::Receiver<Arc<Group>>,
+    last: &Group,
+    wait: Duration,
+) -> bool {
     let moved = async {
         let moved = group.wait_for(|now| now.status.active_site != last.status.active_site);
         moved.await.is_ok()
@@ -136,8 +144,8 @@ mod tests {
         Arc::new(group)
     }
 
-    /// While a run is under way the topology manager may not touch the events, and the primary has gone: that is looked at once in a while
-    /// and not in circles, which would keep the API server busy while writes stand still. A new primary is looked at at once.
+    /// During a run there is no active site and scheduled events must not be touched. The task must then poll at its
+    /// interval: a busy loop would load the API server during the write outage. A new primary is handled immediately.
     #[test]
     fn a_look_that_came_to_nothing_is_not_repeated_at_once() {
         let world = Setting::new(1).build();
@@ -146,16 +154,19 @@ mod tests {
         sender.send_replace(group(None));
         let known = receiver.borrow_and_update().clone();
         let looks = async {
-            assert!(news(&clock, &mut receiver, &known, WAIT).await);
+            assert!(wait_for_new_primary(&clock, &mut receiver, &known, WAIT).await);
             assert_eq!(clock.monotonic(), WAIT);
 
             sender.send_replace(group(Some("pdx")));
-            assert!(news(&clock, &mut receiver, &known, WAIT).await);
+            assert!(wait_for_new_primary(&clock, &mut receiver, &known, WAIT).await);
             assert_eq!(clock.monotonic(), WAIT);
 
             drop(sender);
             let known = receiver.borrow().clone();
-            assert!(!news(&clock, &mut receiver, &known, WAIT).await, "the group is gone");
+            assert!(
+                !wait_for_new_primary(&clock, &mut receiver, &known, WAIT).await,
+                "the group is gone"
+            );
         };
         world.run(looks).unwrap();
     }

@@ -1,4 +1,5 @@
-//! The topology manager: answers for claims, ends the lease of a lost primary, keeps followers at the primary, and repairs.
+//! The topology manager: runs the checks before a claim, revokes a lost primary's lease, keeps replicas replicating
+//! from the primary, and repairs the topology.
 
 mod ackers;
 mod cache_check;
@@ -28,10 +29,10 @@ use bloodraven_types::Group;
 
 pub use commands::TopologyManager;
 
-/// Whether the tasks that look after a group go on with its next version. For another spec, and for a group that was deleted and made again,
-/// they begin anew: what the former ones knew is in the object, and a step of theirs that is still in flight is told by
-/// [`Steps`](steps::Steps) (PF-CLM-09).
-pub fn goes_on(known: &Group, now: &Group) -> bool {
+/// Whether a group's tasks can keep running with this new version of the group. They restart if the spec changed or the
+/// group was deleted and recreated. The old tasks' state is in the object, and [`Steps`](steps::Steps) tracks any of
+/// their steps still in flight (PF-CLM-09).
+pub fn can_keep_tasks(known: &Group, now: &Group) -> bool {
     if known.uid != now.uid {
         tracing::info!(group = %now.key, uid = %now.uid, "group recreated, restarting topology manager");
     }

@@ -1,11 +1,12 @@
-//! What is known of the sites, written to the status: in a task of its own, since an API server that is slow to answer must not delay the
-//! looks at the sites (report B39, PF-DUR-13). The newest observation counts; those in between are passed over.
+//! Writes the sites' observed state to the status. This has its own task, because a slow API server must not delay the
+//! probes (report B39, PF-DUR-13). Only the newest observation is written; intermediate ones are skipped.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::claim::{self, Claim};
-use bloodraven_failover::{durability, fitness, recovery};
+use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_failover::repair::rejoin;
+use bloodraven_failover::{durability, fitness};
 use bloodraven_ports::{Clock, Database, GroupStore, SitesUpdate, StoreError};
 use bloodraven_types::{EventReason, Group};
 use tokio::sync::watch;
@@ -13,8 +14,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::common::step_context::StepContext;
 
-/// Sets and lags are written this often when nothing else changed: readers of the status want them roughly.
-const REFRESH: Duration = Duration::from_secs(10);
+/// How often GTID sets and lag are written when nothing else has changed. Readers of the status need only approximate
+/// values.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Writes the observations of one group.
 pub(crate) struct Observations<D: Database, S: GroupStore, C: Clock> {
@@ -34,7 +36,7 @@ impl<D: Database, S: GroupStore, C: Clock> Observations<D, S, C> {
         }
     }
 
-    /// Writes what is worth it until cancelled, or until no observation can come any more.
+    /// Writes observations until cancelled or until the sender is dropped.
     pub(crate) async fn run(mut self, mut updates: watch::Receiver<Option<SitesUpdate>>, cancel: CancellationToken) {
         while matches!(cancel.run_until_cancelled(updates.changed()).await, Some(Ok(()))) {
             let update = updates.borrow_and_update().clone();
@@ -44,12 +46,12 @@ impl<D: Database, S: GroupStore, C: Clock> Observations<D, S, C> {
         }
     }
 
-    /// Writes when something that decisions read has changed, and every so often for what only administrators read.
+    /// Writes immediately if a field that decisions depend on has changed, and periodically for informational fields.
     async fn write(&mut self, update: SitesUpdate) {
         let group = self.group.borrow().clone();
         let now = self.ctx.clock.monotonic();
-        let fresh = now.saturating_sub(self.written_at) < REFRESH;
-        // A planned run reads the servers itself. A write of ours now would only be a conflict on its write-outage path.
+        let fresh = now.saturating_sub(self.written_at) < REFRESH_INTERVAL;
+        // A planned failover reads the servers itself. A write now would only cause a conflict during its write outage.
         let run_in_flight = matches!(claim::holder(&group), Claim::Planned { .. });
         if run_in_flight && fresh {
             return;
@@ -66,26 +68,27 @@ impl<D: Database, S: GroupStore, C: Clock> Observations<D, S, C> {
             Ok(()) => {
                 if self.written.as_ref().map(|written| &written.active_site) != Some(&update.active_site) {
                     let active = update.active_site.as_ref().map_or("none", |site| site.as_str());
-                    tracing::info!(group = %group.key, active, "the active site is known");
+                    tracing::info!(group = %group.key, active, "recorded the active site");
                 }
-                self.tell(&group, &update).await;
+                self.emit_site_events(&group, &update).await;
                 self.written = Some(update);
                 self.written_at = now;
             }
             Err(StoreError::NotFound { .. }) => {}
             Err(error) => {
-                tracing::warn!(group = %group.key, %error, "the sites' status was not written; it is tried again");
+                tracing::warn!(group = %group.key, %error, "could not write the sites' status; retrying");
             }
         }
     }
 }
 
 impl<D: Database, S: GroupStore, C: Clock> Observations<D, S, C> {
-    /// What became of the sites' return to the primary, by the object as it was before.
-    async fn tell(&self, group: &Group, update: &SitesUpdate) {
+    /// Logs and emits Events for changes in each site's semi-sync, commit and recovery state, compared with the status
+    /// before the write.
+    async fn emit_site_events(&self, group: &Group, update: &SitesUpdate) {
         for site in &update.sites {
             let before = group.status.sites.iter().find(|before| before.name == site.name);
-            if let Some((reason, message)) = durability::told(before, site) {
+            if let Some((reason, message)) = durability::semi_sync_event(before, site) {
                 tracing::warn!(group = %group.key, site = site.name, event = %reason, detail = message, "semi-synchronous replication");
                 self.ctx.store.emit(group, reason, &message).await;
             }
@@ -102,15 +105,15 @@ impl<D: Database, S: GroupStore, C: Clock> Observations<D, S, C> {
                     .emit(group, EventReason::NoPrimaryDetected, &message)
                     .await;
             }
-            if let Some((reason, message)) = recovery::told(before, site, primary) {
-                tracing::warn!(group = %group.key, site = site.name, event = %reason, detail = message, "the return of a site");
+            if let Some((reason, message)) = rejoin::recovery_event(before, site, primary) {
+                tracing::warn!(group = %group.key, site = site.name, event = %reason, detail = message, "site recovery state changed");
                 self.ctx.store.emit(group, reason, &message).await;
             }
         }
     }
 }
 
-/// What decisions read: everything but the sets, the lags and the times.
+/// The fields that decisions depend on: everything except GTID sets, lag, timestamps and messages.
 fn material(update: &SitesUpdate) -> SitesUpdate {
     let mut material = update.clone();
     for site in &mut material.sites {

@@ -1,56 +1,57 @@
-//! Gathering what the pre-checks judge: each server that changes its role is examined, the target's lag is measured, and the
-//! replication account tries to log in. Nothing here changes anything.
+//! Gathers the evidence for the preflight checks: examines the source and the target, measures the target's lag, and
+//! tests the replication account. Nothing here changes any state.
 
 use std::time::Duration;
 
+use bloodraven_failover::checks::gtids::received;
+use bloodraven_failover::checks::judge::Answers;
+use bloodraven_failover::checks::lag::Behind;
+use bloodraven_failover::checks::preflight::{self, Evidence};
 use bloodraven_failover::fitness;
-use bloodraven_failover::gtids::received;
-use bloodraven_failover::judge::Answers;
-use bloodraven_failover::lag::Behind;
-use bloodraven_failover::preflight::{self, Evidence};
-use bloodraven_failover::topology::lost_to;
+use bloodraven_failover::health::topology::lost_to;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, Database, DatabaseSession, GroupStore, ServerAddress, ServerExamination};
+use bloodraven_types::enums::Check;
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::tls::ChannelTls;
-use bloodraven_types::words::Check;
 use bloodraven_types::{Group, RunId, SiteName};
 
 use crate::common::step_context::StepContext;
 use crate::common::{inspection, lease};
 
-/// How long a target that is not quite there is waited for at one look: a healthy one is there within milliseconds.
-const CATCH_UP: Duration = Duration::from_millis(250);
+/// How long one check waits for the target to catch up. A healthy target needs only milliseconds.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// How long a site may take to report its settings, in several statements. Writes continue meanwhile.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// One look at how the target follows.
+/// One measurement of the target's replication progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Following {
-    /// How far it was behind, when it holds what it had to apply.
+    /// The target's lag, once it has applied the transactions it was measured against.
     pub behind: Option<Behind>,
-    /// How many transactions of the source it lacked at first; absent when its set could not be read.
+    /// How many of the source's transactions the target lacked at first. `None` if its GTID set could not be read.
     pub missing: Option<u64>,
-    /// How many of them it can never have: the source has purged them from its binary logs, and the target has not received them.
+    /// How many of those the target can never get: the source has purged them from its binary logs, and the target has
+    /// not received them.
     pub purged: u64,
 }
 
-/// The run for which the servers are looked at, and what that waits for.
+/// The run for which the servers are checked, and its options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PreflightRequest {
-    /// The run: what it has waited for before counts.
+    /// The run. Its earlier waits are taken into account.
     pub run: RunId,
-    /// What is shorter than this is nothing to wait for.
+    /// Blockers that last less than this are not waited for.
     pub grace: Duration,
-    /// Whether the run leaves it to the fence to end what is in its way.
+    /// Whether the run lets the fence kill the sessions that block it.
     pub end_blockers: bool,
 }
 
-/// Looks whether the target, the second of `sites`, holds what the source had executed when it was asked (X-LAG-01).
+/// Checks whether the target has applied everything that the source had executed when it was queried (X-LAG-01).
 ///
 /// # Errors
-/// Says why the source could not be asked.
+/// Returns the reason that the source could not be queried.
 pub async fn following<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -61,7 +62,7 @@ pub async fn following<D: Database, S: GroupStore, C: Clock>(
     let executed = executed(ctx, group, source).await?;
     let goal = ctx.admissions.with(run, |seen| seen.lag.goal(asked, executed.clone()));
     let Ok((missing, holds)) = applied(ctx, group, target, (&executed, &goal)).await else {
-        // The next look at the target says what is wrong with it.
+        // The next probe of the target reports its problem.
         return Ok(Following::default());
     };
     let now = ctx.clock.monotonic();
@@ -69,7 +70,7 @@ pub async fn following<D: Database, S: GroupStore, C: Clock>(
     let purged = if holds {
         0
     } else {
-        never_sent(ctx, group, (source, target)).await?
+        count_purged_missing(ctx, group, (source, target)).await?
     };
     Ok(Following {
         behind: holds.then(reached).flatten(),
@@ -78,9 +79,9 @@ pub async fn following<D: Database, S: GroupStore, C: Clock>(
     })
 }
 
-/// How many transactions the target has not received and the source can send to no replica any more. The source is asked first, so that
-/// nothing counts which the target gets meanwhile.
-async fn never_sent<D: Database, S: GroupStore, C: Clock>(
+/// Counts the transactions that the target has not received and the source has purged. The source is read first, so
+/// that transactions which the target receives in between are not counted.
+async fn count_purged_missing<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     (source, target): (&SiteName, &SiteName),
@@ -97,8 +98,8 @@ async fn never_sent<D: Database, S: GroupStore, C: Clock>(
     Ok(lost.map_or(0, |lost| u64::try_from(lost.count()).unwrap_or(u64::MAX)))
 }
 
-/// What is told of a target that can never have all that the source has: no waiting helps it.
-pub fn never_complete(group: &Group, (source, target): (&SiteName, &SiteName), purged: u64) -> String {
+/// The message for a target that can never catch up with the source, however long the run waits.
+pub fn purged_gap_message(group: &Group, (source, target): (&SiteName, &SiteName), purged: u64) -> String {
     format!(
         "\"{target}\" lacks {purged} transactions that \"{source}\" has purged from its binary logs (gtid_purged), and can never get them by \
          replication; replace its data: kubectl bloodraven reclone {} {target} --cold",
@@ -115,10 +116,10 @@ async fn executed<D: Database, S: GroupStore, C: Clock>(
     let (_, executed) = session.executed().await.map_err(|error| error.to_string())?;
     ctx.sessions.put(session);
     let parsed = executed.parse();
-    parsed.map_err(|error| format!("the set of site \"{site}\" cannot be read: {error}"))
+    parsed.map_err(|error| format!("cannot parse gtid_executed of site \"{site}\": {error}"))
 }
 
-/// How many transactions the site lacks of the first set, and whether it holds the second one within a moment.
+/// Returns how many transactions of `all` the site lacks, and whether it applies `goal` within [`CATCH_UP_TIMEOUT`].
 async fn applied<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -131,7 +132,7 @@ async fn applied<D: Database, S: GroupStore, C: Clock>(
     let missing = u64::try_from(all.subtract(&executed).count()).unwrap_or(u64::MAX);
     let holds = executed.contains(goal)
         || session
-            .wait_for_executed(&goal.to_string(), CATCH_UP)
+            .wait_for_executed(&goal.to_string(), CATCH_UP_TIMEOUT)
             .await
             .map_err(|error| error.to_string())?;
     ctx.sessions.put(session);
@@ -150,10 +151,10 @@ async fn open<D: Database, S: GroupStore, C: Clock>(
     opened.map_err(|error| error.to_string())
 }
 
-/// Examines the source and the target, and lets the replication account log in to the target (X-PRE-01).
+/// Examines the source and the target, and tests the replication account on the target (X-PRE-01).
 ///
 /// # Errors
-/// Says which server did not answer.
+/// Returns the error of the server that did not respond.
 pub async fn servers<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -202,8 +203,8 @@ pub async fn servers<D: Database, S: GroupStore, C: Clock>(
     Ok(findings)
 }
 
-/// A source whose guard does not watch is named and no obstacle: the run takes the role away from it (X-LEASE-03). The target's guard is
-/// asked for with its sidecar.
+/// Warns if the source's guard is not running. This does not block the run, which demotes the source anyway
+/// (X-LEASE-03). The target's guard is checked together with its sidecar.
 async fn unguarded<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -213,7 +214,7 @@ async fn unguarded<D: Database, S: GroupStore, C: Clock>(
     Some(Finding::warns(Check::Claim, problem).at(source))
 }
 
-/// What the server holds, and how its connection to its source is protected.
+/// Examines the server and reads the TLS settings of its replication channel.
 async fn examine<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,

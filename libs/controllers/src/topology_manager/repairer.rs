@@ -1,12 +1,12 @@
-//! What is set right beside failovers: one task a group, so that no step of it is in the way of a look.
+//! Runs repairs outside failovers. Each group has its own repair task, so that no repair delays a probe.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::repair::{self, Blocked};
-use bloodraven_failover::detection::PrimarySight;
+use bloodraven_failover::health::detection::PrimarySight;
+use bloodraven_failover::health::without_writer::WithoutWriter;
 use bloodraven_failover::repair::{Resolution, Seen, Wanted, wanted};
-use bloodraven_failover::without_writer::WithoutWriter;
 use bloodraven_ports::{Clock, Database, GroupStore, Sidecars};
 use bloodraven_types::{EventReason, Group, SiteName, WriteLease};
 use tokio::sync::watch;
@@ -16,8 +16,8 @@ use super::report::{Report, Reporter};
 use super::steps::Generation;
 use crate::common::step_context::StepContext;
 
-/// What could not be done is tried again this often.
-const AGAIN: Duration = Duration::from_secs(1);
+/// How often a blocked repair is retried.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Repairs one group.
 pub(crate) struct Repairer<D: Database, S: GroupStore, C: Clock, K> {
@@ -25,23 +25,23 @@ pub(crate) struct Repairer<D: Database, S: GroupStore, C: Clock, K> {
     pub(crate) sidecars: K,
     pub(crate) report: Reporter,
     pub(crate) generation: Generation,
-    /// The owner of the claim: this life of this process, so that two replicas are two.
+    /// The claim owner. Unique to this process, so that two controller pods never share a claim.
     pub(crate) owner: String,
 }
 
-/// What is remembered between two passes.
+/// State kept between passes.
 #[derive(Default)]
 struct Memory {
-    /// The sight as it was, and since when on the monotonic clock.
+    /// The primary's last observed state, and when it was first seen on the monotonic clock.
     sight: Option<(PrimarySight, Duration)>,
-    /// For how long no site has taken writes.
+    /// How long no site has accepted writes.
     without: WithoutWriter,
     told: Option<(EventReason, String)>,
     blocked: Option<String>,
 }
 
 impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
-    /// Acts on what the sites say of the primary until cancelled.
+    /// Acts on the primary's observed state until cancelled.
     pub(crate) async fn run(
         self,
         group: watch::Receiver<Arc<Group>>,
@@ -54,7 +54,7 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
                 tokio::select! {
                     biased;
                     changed = primary_sight.changed() => changed.is_ok(),
-                    () = self.ctx.clock.sleep(AGAIN) => true,
+                    () = self.ctx.clock.sleep(RETRY_INTERVAL) => true,
                 }
             };
             match cancel.run_until_cancelled(news).await {
@@ -96,7 +96,7 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
             owner: &self.owner,
         };
         let wanted = wanted(group, &seen, self.ctx.clock.now());
-        self.tell(group, &sight, &wanted, memory).await;
+        self.emit_event(group, &sight, &wanted, memory).await;
         let opens = matches!(wanted, Wanted::Reassert(_));
         let planned = wanted.deferred_by();
         let blocked = self.act(group, wanted).await;
@@ -105,11 +105,11 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
             .filter(|blocked| memory.blocked.as_ref() != Some(blocked))
         {
             match planned {
-                Some(run) => super::loss_detector::deferred(&group.key, run),
-                None => tracing::warn!(group = %group.key, detail = blocked, "a repair of the topology waits"),
+                Some(run) => super::loss_detector::log_deferred(&group.key, run),
+                None => tracing::warn!(group = %group.key, detail = blocked, "topology repair is blocked"),
             }
             if opens {
-                let message = format!("no site takes writes, and none is opened: {blocked}");
+                let message = format!("no site is writable, and none can be made writable: {blocked}");
                 self.ctx
                     .store
                     .emit(group, EventReason::NoPrimaryDetected, &message)
@@ -119,11 +119,11 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
         memory.blocked = blocked;
     }
 
-    /// Carries out what is wanted; says what is in the way.
+    /// Performs the repair. Returns the reason if it is blocked.
     async fn act(&self, group: &Group, wanted: Wanted) -> Option<String> {
         match wanted {
             Wanted::Nothing | Wanted::UndecidedSplit(_) | Wanted::NoPrimaryNamed | Wanted::ReassertLater { .. } => None,
-            Wanted::Deferred { claim } => Some(format!("another program or run holds the sites: {claim}")),
+            Wanted::Deferred { claim } => Some(format!("another controller or run holds the claim: {claim}")),
             Wanted::FenceForeign(sites) => {
                 let mut blocked = None;
                 for site in &sites {
@@ -138,7 +138,7 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
                 if let Ok(named) = &done {
                     (self.report)(&group.key, Report::Reasserted(&named.site));
                 }
-                in_the_way(done)
+                blocked_reason(done)
             }
         }
     }
@@ -149,7 +149,7 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
         if done.is_ok() {
             (self.report)(&group.key, Report::Fenced(site, "never-promoted"));
         }
-        in_the_way(done)
+        blocked_reason(done)
     }
 
     async fn resolve(&self, group: &Group, resolution: &Resolution) -> Option<String> {
@@ -163,22 +163,22 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
                 (self.report)(&group.key, Report::Fenced(site, "split-brain"));
                 (self.report)(&group.key, Report::SplitBrainResolved(&resolution.keep));
             }
-            blocked = blocked.or(in_the_way(done));
+            blocked = blocked.or(blocked_reason(done));
         }
         blocked
     }
 
-    /// Tells what begins, once.
-    async fn tell(&self, group: &Group, sight: &PrimarySight, wanted: &Wanted, memory: &mut Memory) {
+    /// Emits one Event when a condition begins.
+    async fn emit_event(&self, group: &Group, sight: &PrimarySight, wanted: &Wanted, memory: &mut Memory) {
         let told = match sight {
-            PrimarySight::TotalLoss => Some((EventReason::TotalLossDetected, "no site answers".to_owned())),
+            PrimarySight::TotalLoss => Some((EventReason::TotalLossDetected, "no site responds".to_owned())),
             PrimarySight::Present(_)
             | PrimarySight::Undecided
             | PrimarySight::Alive { .. }
             | PrimarySight::Lost(_)
             | PrimarySight::NoPrimary
             | PrimarySight::SplitBrain(_)
-            | PrimarySight::ForeignWritable(_) => wanted.told(),
+            | PrimarySight::ForeignWritable(_) => wanted.to_event(),
         };
         if told == memory.told {
             return;
@@ -186,7 +186,7 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
         if let Some((reason, message)) = &told {
             self.ctx.store.emit(group, *reason, message).await;
         }
-        // What passes for a moment and comes back is not told twice.
+        // A condition that clears briefly and returns is not reported twice.
         if told.is_some() || matches!(sight, PrimarySight::Present(_)) {
             memory.told = told;
         }
@@ -200,6 +200,6 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
     }
 }
 
-fn in_the_way<T>(done: Result<T, Blocked>) -> Option<String> {
+fn blocked_reason<T>(done: Result<T, Blocked>) -> Option<String> {
     done.err().map(|blocked| blocked.to_string())
 }

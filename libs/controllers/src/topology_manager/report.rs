@@ -1,4 +1,4 @@
-//! What the topology manager tells of its looks and repairs, for metrics.
+//! The topology manager's reports of probes and repairs, for metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,58 +6,58 @@ use std::time::Duration;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, GroupKey, SiteName, SiteRole, SiteState};
 
-/// Something that was seen or done.
+/// An observation or an action.
 #[derive(Clone, Copy, Debug)]
 pub enum Report<'a> {
-    /// A site was looked at.
+    /// A site was probed.
     Polled {
         /// The site.
         site: &'a SiteName,
-        /// How long the look took, answered or not.
+        /// How long the probe took, whether or not the site responded.
         took: Duration,
     },
     /// A site's state has changed.
     Transition {
         /// The site.
         site: &'a SiteName,
-        /// Its state before.
+        /// The previous state.
         from: SiteState,
-        /// Its state now.
+        /// The new state.
         to: SiteState,
     },
-    /// What is known of a site after a look.
+    /// A site's status after a probe.
     Site(SiteRole, &'a SiteStatus),
-    /// How many sites take writes.
+    /// The number of writable sites.
     Writable(usize),
-    /// How long ago a site was last seen to take writes.
+    /// The time since any site was last seen to accept writes.
     WithoutWritable(Duration),
-    /// A primary that was left read-only takes writes again.
+    /// A primary that was left read-only is writable again.
     Reasserted(&'a SiteName),
-    /// A site that must not take writes was fenced, with the cause.
+    /// A site that must not accept writes was fenced, with the cause.
     Fenced(&'a SiteName, &'static str),
     /// A second writer was fenced in favour of this site.
     SplitBrainResolved(&'a SiteName),
     /// How many transactions of a site the primary does not have.
     Divergent(&'a str, u64),
-    /// Whether a site can follow the primary only once its data is replaced.
+    /// Whether a site must be recloned before it can replicate from the primary.
     NeedsReclone(&'a str, bool),
-    /// Whether the data of a site is being replaced.
+    /// Whether a site is being recloned.
     Recloning(&'a str, bool),
-    /// Whether the sidecar of a candidate does not answer, or has a problem.
+    /// Whether a candidate's sidecar is unreachable or reports a problem.
     SidecarUnready(&'a str, bool),
-    /// Whether an automation hold stands.
+    /// Whether an automation hold is in effect.
     Held(bool),
-    /// Whether a run of this kind, `planned` or `emergency`, is under way. One that is deferred waits for its turn, and is not.
+    /// Whether a run of this kind, `planned` or `emergency`, is in progress. A deferred run does not count.
     InFlight(&'static str, bool),
-    /// A copy was begun that replaces the data of a site.
+    /// A clone was started to replace a site's data.
     Recloned(&'a SiteName),
 }
 
-/// Hears each report of any group.
+/// Receives the reports of all groups.
 pub type Reporter = Arc<dyn Fn(&GroupKey, Report<'_>) + Send + Sync>;
 
-/// Ends whatever an alert may stand on when the task that looks at the group ends, however it does: no other task would say that a deleted
-/// group is not held any more.
+/// Resets the gauges behind alerts when the group's task stops, for any reason. No other task would report that a
+/// deleted group is no longer held.
 pub(crate) struct GaugeReset {
     pub(crate) group: Arc<Group>,
     pub(crate) report: Reporter,

@@ -1,18 +1,18 @@
-//! Keeping `spec.durability` in force: the primary's commits wait for acknowledgements, and its followers give them.
+//! Enforces `spec.durability`: the primary's commits wait for acknowledgements, and its replicas send them.
 //!
 //! ```text
-//! follower   list the site ─► replica's side on ─► receiver started anew
-//! primary    enough replicas acknowledge ─► wait count, no fallback, on ─► in force, on record
+//! replica    list the site ─► enable semi-sync ─► restart the receiver
+//! primary    enough replicas acknowledge ─► set wait count, no fallback, enable ─► record as in force
 //! ```
 //!
-//! What the record says is what an emergency rests on, so it is written before a site begins to acknowledge and before a primary
-//! waits for less, and after the opposite. Nothing here makes writes wait that did not: the primary begins to when there are enough
-//! sites to acknowledge.
+//! An emergency failover relies on the status. It is therefore written before a site starts acknowledging or a primary
+//! waits for fewer replicas, and after the opposite changes. Nothing here stalls writes that were flowing: the primary
+//! starts waiting only once enough replicas acknowledge.
 
-use bloodraven_failover::claim::{self, Claim};
+use bloodraven_failover::checks::gtids::executed_or_received;
 use bloodraven_failover::durability::{self, Duty};
 use bloodraven_failover::fitness;
-use bloodraven_failover::gtids::executed_or_received;
+use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, SemiSync, SemiSyncReplica, ServerAddress,
@@ -26,27 +26,28 @@ use bloodraven_types::{Group, GroupKey, ServerUuid, SiteName, SiteState};
 use crate::common::probe;
 use crate::common::step_context::StepContext;
 
-/// How often a write of the record that meets another writer is made again.
+/// How many times a status write is attempted when it conflicts with another writer.
 const ATTEMPTS: usize = 4;
 
-/// Why a pass came to nothing; the next one begins anew.
+/// Why a pass failed. The next pass starts over.
 #[derive(Debug, thiserror::Error)]
 pub enum SemiSyncError {
-    /// Another program or run holds the sites, or the primary is another one by now.
-    #[error("another program or run holds the sites at the moment")]
+    /// Another controller or run holds the claim, or the primary has changed.
+    #[error("another controller or run currently holds the claim")]
     Busy,
-    /// The server did not do it.
+    /// A server operation failed.
     #[error(transparent)]
     Server(#[from] DatabaseError),
-    /// The record could not be read or written.
+    /// The group could not be read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// Looks at one site and sets right what differs from the spec. Says in words what keeps the site from doing its part.
+/// Reconciles one site's semi-sync settings with the spec. Returns a description of any problem that keeps the site
+/// from meeting the spec.
 ///
 /// # Errors
-/// When nothing is known of it at the moment.
+/// [`SemiSyncError`] when the site's state cannot be determined or changed at the moment.
 pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -62,9 +63,9 @@ pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
         site,
     };
     let problem = if site.name == primary.name {
-        step.primary(group, &mut session, found).await?
+        step.reconcile_primary(group, &mut session, found).await?
     } else {
-        step.follower(group, &mut session, found).await?
+        step.reconcile_replica(group, &mut session, found).await?
     };
     ctx.sessions.put(session);
     Ok(problem)
@@ -78,28 +79,29 @@ struct Reconciliation<'a, D: Database, S: GroupStore, C: Clock> {
 }
 
 impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
-    async fn follower(
+    async fn reconcile_replica(
         &self,
         group: &Group,
         session: &mut D::Session,
         found: SemiSync,
     ) -> Result<Option<String>, SemiSyncError> {
-        // Without a trace of ours nothing is touched: the group may have semi-sync of its own.
+        // Change nothing unless the spec or status shows that Bloodraven manages semi-sync. Users may have configured
+        // it themselves.
         let ours = durability::wait_count(&group.spec).is_some() || group.status.semi_sync.is_some();
         if ours && found.source.is_some_and(|source| source.enabled) {
-            // A former primary that is not fenced yet: its commits would go through at once, and its clients be told that they are durable,
-            // while another site takes writes.
+            // Do not disable semi-sync on a former primary that is not fenced yet. Its commits would complete at once
+            // and be reported to clients as durable, while another site accepts writes.
             if !session.observe().await?.is_fenced() {
                 return Ok(Some(
-                    "it still takes writes; its commits wait for acknowledgements until it is fenced".to_owned(),
+                    "the site is still writable; its commits wait for acknowledgements until it is fenced".to_owned(),
                 ));
             }
-            self.act(session).await?;
+            self.take_role_lock(session).await?;
             session.set_semi_sync_source(false).await?;
             session.release_authority().await?;
         }
         match (durability::duty(group, self.primary, self.site), found.replica) {
-            (Duty::Acknowledge, None) => Ok(Some(missing("semisync_replica"))),
+            (Duty::Acknowledge, None) => Ok(Some(missing_plugin_message("semisync_replica"))),
             (Duty::Acknowledge, Some(replica)) => self.acknowledge(group, session, replica).await,
             (duty @ (Duty::StandBy | Duty::Never), replica) => {
                 self.retire(group, session, duty, replica).await.map(|()| None)
@@ -107,7 +109,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         }
     }
 
-    /// Stops a follower's acknowledgements, and later takes it off the record.
+    /// Stops a replica's acknowledgements, and on a later pass removes it from the status.
     async fn retire(
         &self,
         group: &Group,
@@ -124,7 +126,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
             if duty == Duty::StandBy && !self.is_covered(group, name, u64::from(replica.active)).await? {
                 return if is_listed { Ok(()) } else { self.list(true).await };
             }
-            self.act(session).await?;
+            self.take_role_lock(session).await?;
             session.set_semi_sync_replica(false).await?;
             // An administrator may have stopped the receiver.
             if session
@@ -148,7 +150,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         Ok(())
     }
 
-    /// Lets a follower acknowledge.
+    /// Enables acknowledgements on a replica.
     async fn acknowledge(
         &self,
         group: &Group,
@@ -161,33 +163,33 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         if replica.enabled && replica.active {
             return Ok(None);
         }
-        // A receiver that is not connected asks its source once it is; there is nothing to start anew.
+        // A disconnected receiver negotiates semi-sync when it connects, so it needs no restart.
         let observed = session.observe().await?;
         let is_connected = observed.channels.iter().any(|channel| channel.io_running);
         if !is_connected && (replica.enabled || !fitness::is_fit(group, &self.site.name, SiteJob::Replica)) {
             return Ok(Some(
-                "it is not connected to the primary, so it acknowledges nothing".to_owned(),
+                "the site is not connected to the primary, so it cannot acknowledge commits".to_owned(),
             ));
         }
-        // A primary without its plugin asks for no acknowledgement, however often a receiver is started anew.
+        // A primary without the plugin never requests acknowledgements, however often the receiver restarts.
         let unasked = replica
             .enabled
-            .then(|| "it is ready to acknowledge, and the primary has not asked for that".to_owned());
+            .then(|| "semi-sync is enabled on the site, but the primary has not requested acknowledgements".to_owned());
         let now = self.ctx.clock.monotonic();
         if !self.ctx.restarts.begin(self.key, &self.site.name, now) && unasked.is_some() {
             return Ok(unasked);
         }
-        self.act(session).await?;
+        self.take_role_lock(session).await?;
         session.set_semi_sync_replica(true).await?;
         restart(session).await?;
         session.release_authority().await?;
         if unasked.is_none() {
-            tracing::info!(group = %self.key, site = %self.site.name, "the site acknowledges the primary's commits from now on");
+            tracing::info!(group = %self.key, site = %self.site.name, "enabled semi-sync acknowledgements on the replica");
         }
         Ok(unasked)
     }
 
-    async fn primary(
+    async fn reconcile_primary(
         &self,
         group: &Group,
         session: &mut D::Session,
@@ -196,7 +198,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         let in_force = group.status.semi_sync.as_ref().and_then(|status| status.in_force);
         let Some(wait_count) = durability::wait_count(&group.spec) else {
             if group.status.semi_sync.is_some() {
-                self.stand_down(group, session, found).await?;
+                self.disable_on_primary(group, session, found).await?;
             }
             return Ok(None);
         };
@@ -204,10 +206,10 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
             if in_force.is_some() {
                 self.record(|status| status.in_force = None).await?;
             }
-            return Ok(Some(missing("semisync_source")));
+            return Ok(Some(missing_plugin_message("semisync_source")));
         };
         if self.site.role.may_acknowledge() && !durability::is_listed(group, &self.site.name) {
-            // It is the first to follow the site that replaces it, and may acknowledge from then on.
+            // List the primary too: it will be the first replica of its successor, and may acknowledge from then on.
             self.list(true).await?;
         }
         let mut known = durability::possible_ackers(group, self.primary).len();
@@ -215,7 +217,11 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
             // Another site may have been listed a moment ago.
             known = durability::possible_ackers(&self.read().await?, self.primary).len();
         }
-        for site in self.given_up(group).iter().filter(|_| source.clients < known as u64) {
+        for site in self
+            .retired_sites(group)
+            .iter()
+            .filter(|_| source.clients < known as u64)
+        {
             if self.is_covered(group, site, 0).await? {
                 self.record(|status| *status = durability::excluded(group, status, site))
                     .await?;
@@ -229,30 +235,33 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         if waits && !unknown {
             let (server_uuid, _) = session.executed().await?;
             self.in_force(in_force, server_uuid, wait_count).await?;
-            return Ok((source.clients < source.wait_for).then(|| too_few(source.clients, wait_count, true)));
+            return Ok(
+                (source.clients < source.wait_for).then(|| too_few_replicas_message(source.clients, wait_count, true))
+            );
         }
         if in_force.is_some() {
             self.record(|status| status.in_force = None).await?;
         }
         if unknown {
             let detail = format!(
-                "{} replicas acknowledge and the group knows {known} of them; switch rpl_semi_sync_replica_enabled off at the others",
+                "{} replicas acknowledge commits, but only {known} are known to the group; turn off rpl_semi_sync_replica_enabled on the others",
                 source.clients
             );
             return Ok(Some(detail));
         }
         if source.clients < u64::from(wait_count) {
-            return Ok(Some(too_few(source.clients, wait_count, false)));
+            return Ok(Some(too_few_replicas_message(source.clients, wait_count, false)));
         }
-        self.act(session).await?;
+        self.take_role_lock(session).await?;
         session.protect_commits(wait_count).await?;
         session.release_authority().await?;
-        tracing::info!(group = %self.key, site = %self.site.name, wait_count, "the primary's commits wait for acknowledgements from now on");
+        tracing::info!(group = %self.key, site = %self.site.name, wait_count, "enabled semi-sync on the primary; commits now wait for acknowledgements");
         Ok(None)
     }
 
-    /// Whether enough other sites acknowledge, and have received everything that was ever acknowledged. Until then `site` may hold the only
-    /// copy of a commit. `own_connections` is how many of the primary's acknowledging replicas are `site` itself.
+    /// Whether enough other sites acknowledge, and have received everything that was ever acknowledged. Until then
+    /// `site` may hold the only copy of a commit. `own_connections` is how many of the primary's acknowledging replicas
+    /// are `site` itself.
     async fn is_covered(&self, group: &Group, site: &SiteName, own_connections: u64) -> Result<bool, SemiSyncError> {
         let (Some(primary), Some(wait_count)) = (group.site(self.primary), durability::wait_count(&group.spec)) else {
             return Ok(false);
@@ -274,7 +283,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         Ok(clients >= u64::from(wait_count) + own_connections && complete >= wait_count as usize)
     }
 
-    /// What each of the selected acknowledgers has received, if it is connected to the primary.
+    /// The received GTID set of each selected acknowledging replica that is connected to the primary.
     async fn received(
         &self,
         group: &Group,
@@ -296,8 +305,9 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         futures::future::join_all(probes).await.into_iter().flatten().collect()
     }
 
-    /// A replica does not acknowledge a transaction that it received before it began to acknowledge, or whose acknowledgement was lost with a
-    /// connection. The commit then waits until a later one is acknowledged, so an empty one is committed.
+    /// A replica does not acknowledge a transaction that it received before it began to acknowledge, or whose
+    /// acknowledgement was lost with a connection. The commit then waits until a later one is acknowledged, so an empty
+    /// one is committed.
     async fn release_received_commits(&self, group: &Group, session: &mut D::Session) -> Result<(), SemiSyncError> {
         let activity = session.commit_activity().await?;
         if activity
@@ -328,10 +338,11 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         Ok(())
     }
 
-    /// The unreachable sites that an administrator has taken out of service: by removing them, by a pause, or by their role. Any other one stays
-    /// on record, since it acknowledges again as soon as it returns, whether or not a topology manager is there to see it.
-    fn given_up(&self, group: &Group) -> Vec<SiteName> {
-        let is_given_up = |name: &SiteName| {
+    /// The unreachable sites that an administrator has taken out of service by removing them, pausing them or changing
+    /// their role. Any other site stays in the status, since it resumes acknowledging as soon as it returns, whether or
+    /// not a topology manager is running.
+    fn retired_sites(&self, group: &Group) -> Vec<SiteName> {
+        let is_retired = |name: &SiteName| {
             let is_unreachable =
                 fitness::status_of(group, name).is_some_and(|status| status.state == SiteState::Unreachable);
             group
@@ -340,7 +351,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         };
         durability::possible_ackers(group, self.primary)
             .into_iter()
-            .filter(is_given_up)
+            .filter(is_retired)
             .collect()
     }
 
@@ -360,22 +371,27 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         Ok(())
     }
 
-    /// Back to commits that wait for no site, as the spec asks for now: only what was set up before is undone.
-    async fn stand_down(&self, group: &Group, session: &mut D::Session, found: SemiSync) -> Result<(), SemiSyncError> {
+    /// Returns to asynchronous replication, as the spec now requires. Only settings that Bloodraven made are undone.
+    async fn disable_on_primary(
+        &self,
+        group: &Group,
+        session: &mut D::Session,
+        found: SemiSync,
+    ) -> Result<(), SemiSyncError> {
         self.record(|status| {
             status.in_force = None;
             status.excluded.clear();
         })
         .await?;
         if found.source.is_some_and(|source| source.enabled && source.lossless) {
-            self.act(session).await?;
+            self.take_role_lock(session).await?;
             session.set_semi_sync_source(false).await?;
             session.release_authority().await?;
-            tracing::info!(group = %self.key, site = %self.site.name, "the primary's commits wait for no site any more");
+            tracing::info!(group = %self.key, site = %self.site.name, "disabled semi-sync on the primary; commits no longer wait for acknowledgements");
         }
         if durability::is_listed(group, &self.site.name) {
             if found.replica.is_some_and(|replica| replica.enabled) {
-                self.act(session).await?;
+                self.take_role_lock(session).await?;
                 session.set_semi_sync_replica(false).await?;
                 session.release_authority().await?;
             }
@@ -389,15 +405,15 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
             .await
     }
 
-    /// The authority lock, and under it the claim, which must still be free. Taking the lock ends the session that holds it, so the claim
-    /// is read before too.
-    async fn act(&self, session: &mut D::Session) -> Result<(), SemiSyncError> {
+    /// Takes the role lock and verifies under it that the claim is still free. The claim is also checked first, because
+    /// taking the lock kills the session that holds it.
+    async fn take_role_lock(&self, session: &mut D::Session) -> Result<(), SemiSyncError> {
         self.read().await?;
         session.take_authority().await?;
         self.read().await.map(drop)
     }
 
-    /// The group as it is now, if the claim is free and the primary is the same.
+    /// Reads the group, and fails unless the claim is free and the primary is unchanged.
     async fn read(&self) -> Result<Group, SemiSyncError> {
         let group = self.ctx.store.get(self.key).await?;
         let same = group.status.active_site.as_ref() == Some(self.primary);
@@ -408,7 +424,8 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         }
     }
 
-    /// Changes the record by a conditioned write. A group in which no site acknowledges and no commit waits has none.
+    /// Updates `status.semiSync` with a conditional write. The field is removed when no site acknowledges and no commit
+    /// waits.
     async fn record(&self, change: impl Fn(&mut SemiSyncStatus)) -> Result<(), SemiSyncError> {
         for _ in 0..ATTEMPTS {
             let group = self.read().await?;
@@ -430,19 +447,19 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
     }
 }
 
-/// Starts the receiver anew, which is when the replica's side of semi-sync counts. The applier goes on.
+/// Restarts the receiver, which makes the replica's semi-sync setting take effect. The applier keeps running.
 async fn restart<S: DatabaseSession>(session: &mut S) -> Result<(), DatabaseError> {
     session.stop_receiver().await?;
     session.start_receiver().await
 }
 
-fn missing(plugin: &str) -> String {
+fn missing_plugin_message(plugin: &str) -> String {
     format!(
         "the plugin {plugin} is not loaded; add plugin_load_add={plugin}.so to the server's configuration or install it"
     )
 }
 
-fn too_few(clients: u64, wait_count: u32, waits: bool) -> String {
+fn too_few_replicas_message(clients: u64, wait_count: u32, waits: bool) -> String {
     let meanwhile = if waits {
         "writes wait until there are more"
     } else {

@@ -1,11 +1,11 @@
-//! How the sites' sidecars are, and until when they can prove their identity: asked of each once in a while, kept in the status, and told
-//! before a failover needs them. No site is promoted whose sidecar does not consent.
+//! Polls each sidecar's health and certificate expiry, keeps them in the status, and reports problems before a failover
+//! needs the sidecar. A site cannot be promoted without its sidecar's consent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_ports::{CERTIFICATE_END_TOLD_FROM, Clock, Database, GroupStore, Sidecars};
+use bloodraven_ports::{CERTIFICATE_EXPIRY_WARNING_PERIOD, Clock, Database, GroupStore, Sidecars};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{EventReason, Group, SiteName, SiteRole, Timestamp};
 use tokio::sync::{mpsc, watch};
@@ -14,12 +14,12 @@ use tokio_util::sync::CancellationToken;
 use super::site::{SiteChange, SiteUpdate};
 use crate::common::step_context::StepContext;
 
-/// How often each sidecar is asked.
-const ASK_EVERY: Duration = Duration::from_secs(10);
-/// How often the same end is told of.
-const TOLD_EVERY: Duration = Duration::from_secs(24 * 3600);
+/// How often each sidecar is polled.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// How often the Event about the same certificate expiry is repeated.
+const EXPIRY_EVENT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// Asks the sidecars of one group until cancelled, or until the group's task has ended.
+/// Polls the sidecars of one group until cancelled or until the group's task stops.
 pub(crate) async fn follow<D: Database, S: GroupStore, C: Clock, K: Sidecars>(
     ctx: StepContext<D, S, C>,
     sidecars: K,
@@ -39,7 +39,7 @@ pub(crate) async fn follow<D: Database, S: GroupStore, C: Clock, K: Sidecars>(
         for site in &current.spec.sites {
             let known = all.entry(site.name.clone()).or_default();
             let Some(found) = cancel
-                .run_until_cancelled(known.ask(&ctx, &sidecars, &current, site))
+                .run_until_cancelled(known.poll(&ctx, &sidecars, &current, site))
                 .await
             else {
                 return;
@@ -52,14 +52,14 @@ pub(crate) async fn follow<D: Database, S: GroupStore, C: Clock, K: Sidecars>(
                 }
             }
         }
-        let pause = cancel.run_until_cancelled(ctx.clock.sleep(ASK_EVERY)).await;
+        let pause = cancel.run_until_cancelled(ctx.clock.sleep(POLL_INTERVAL)).await;
         if pause.is_none() || group.has_changed().is_err() {
             return;
         }
     }
 }
 
-/// What the status says of each sidecar. It holds for a topology manager that has just begun, until that has asked.
+/// Each sidecar's problem according to the status. A new topology manager uses these until its first poll.
 pub(super) fn problems(group: &Group) -> BTreeMap<SiteName, Option<String>> {
     let sites = group.status.sites.iter();
     sites
@@ -67,20 +67,20 @@ pub(super) fn problems(group: &Group) -> BTreeMap<SiteName, Option<String>> {
         .collect()
 }
 
-/// What is remembered of one sidecar.
+/// The tracked state of one sidecar.
 #[derive(Default)]
 struct Known {
-    /// Whether it had a problem when it was last asked.
+    /// Whether the last poll found a problem.
     had_problem: bool,
     /// The problem that is in the status.
     problem: Option<String>,
-    /// The end of a certificate that was told of, and when.
+    /// The certificate expiry that was last reported, and when it was reported.
     told: Option<(Timestamp, Duration)>,
 }
 
 impl Known {
-    /// Asks the sidecar, emits the Events that are due, and gives what is for the status.
-    async fn ask<D: Database, S: GroupStore, C: Clock, K: Sidecars>(
+    /// Polls the sidecar, emits any Events that are due, and returns the changes for the status.
+    async fn poll<D: Database, S: GroupStore, C: Clock, K: Sidecars>(
         &mut self,
         ctx: &StepContext<D, S, C>,
         sidecars: &K,
@@ -99,25 +99,25 @@ impl Known {
         } else {
             (None, None)
         };
-        // A sidecar that does not answer leaves the end that was known.
+        // If the sidecar does not respond, the last known expiry stays in the status.
         let mut found: Vec<SiteChange> = end.map(SiteChange::Certificate).into_iter().collect();
-        let begins = self.take_in(problem.filter(|_| site.role == SiteRole::PrimaryCandidate));
+        let begins = self.record_problem(problem.filter(|_| site.role == SiteRole::PrimaryCandidate));
         found.push(SiteChange::Sidecar(self.problem.clone()));
         if let Some(problem) = self.problem.as_ref().filter(|_| begins) {
-            tracing::warn!(group = %group.key, site = %name, problem, "a sidecar cannot do its part");
+            tracing::warn!(group = %group.key, site = %name, problem, "sidecar is not ready");
             ctx.store.emit(group, EventReason::SidecarNotReady, problem).await;
         }
         let now = ctx.clock.monotonic();
-        if let Some(end) = end.filter(|end| end.since(ctx.clock.now()) < CERTIFICATE_END_TOLD_FROM)
+        if let Some(end) = end.filter(|end| end.since(ctx.clock.now()) < CERTIFICATE_EXPIRY_WARNING_PERIOD)
             && !self
                 .told
-                .is_some_and(|(before, at)| before == end && now.saturating_sub(at) < TOLD_EVERY)
+                .is_some_and(|(before, at)| before == end && now.saturating_sub(at) < EXPIRY_EVENT_INTERVAL)
         {
             self.told = Some((end, now));
             let message = format!(
-                "a certificate of the sidecar of \"{name}\" ends at {end}; replace it before, or no emergency can promote a site then"
+                "a certificate of the sidecar of \"{name}\" expires at {end}; renew it before then, or emergency failovers cannot promote a site"
             );
-            tracing::warn!(group = %group.key, site = %name, %end, "a certificate of a sidecar is about to end");
+            tracing::warn!(group = %group.key, site = %name, %end, "a sidecar certificate is about to expire");
             ctx.store
                 .emit(group, EventReason::SidecarCertificateEnds, &message)
                 .await;
@@ -125,9 +125,10 @@ impl Known {
         found
     }
 
-    /// Whether a problem begins with this answer. One counts from the second time in a row on, since a sidecar that restarts is back sooner. Another
-    /// number in its text, such as a time that has passed, does not change the status.
-    fn take_in(&mut self, problem: Option<String>) -> bool {
+    /// Records a poll's result and returns whether a problem begins with it. A problem counts only from the second
+    /// consecutive poll, since a restarting sidecar is back sooner. A message that differs only in a number, such as an
+    /// elapsed time, does not change the status.
+    fn record_problem(&mut self, problem: Option<String>) -> bool {
         let lasts = std::mem::replace(&mut self.had_problem, problem.is_some());
         let problem = problem.filter(|_| lasts);
         let words = |problem: &Option<String>| {
@@ -158,7 +159,7 @@ mod tests {
 
     const DAY: Duration = Duration::from_secs(24 * 3600);
 
-    /// Sidecars of which only the first site's answers, with that end of its certificate.
+    /// Sidecars of which only the source's reports a certificate expiry, the given one.
     #[derive(Clone)]
     struct Certified(Arc<Mutex<Timestamp>>);
 
@@ -188,8 +189,8 @@ mod tests {
         }
     }
 
-    /// The end of a sidecar's certificate is handed on each time, and told as an Event once it is less than 14 days away: once for each end, not
-    /// at each question.
+    /// A sidecar's certificate expiry is passed on at every poll. Once it is less than 14 days away, it raises one
+    /// Event per expiry time, not one per poll.
     #[test]
     fn the_end_of_a_certificate_is_told_in_time() {
         let world = Setting::new(1).with_lease(SidecarSpec::default()).build();
@@ -206,20 +207,20 @@ mod tests {
                 .filter(|reason| **reason == EventReason::SidecarCertificateEnds);
             of_certificates.count()
         };
-        let story = async {
+        let scenario = async {
             let mut counts = Vec::new();
             for end in ends {
                 *certified.0.lock().unwrap_or_else(PoisonError::into_inner) = end;
-                world.time.sleep(ASK_EVERY * 3).await;
+                world.time.sleep(POLL_INTERVAL * 3).await;
                 counts.push(told());
             }
             cancel.cancel();
             counts
         };
-        // The first end is there before the first question.
+        // Set the first expiry before the first poll.
         *certified.0.lock().unwrap_or_else(PoisonError::into_inner) = ends[0];
         let follows = follow(ctx, certified.clone(), group, news.downgrade(), cancel.clone());
-        let (counts, ()) = world.run(async { futures::join!(story, follows) }).unwrap();
+        let (counts, ()) = world.run(async { futures::join!(scenario, follows) }).unwrap();
         assert_eq!(counts, [0, 1, 2]);
         let mut seen = Vec::new();
         while let Ok(piece) = heard.try_recv() {
@@ -234,7 +235,8 @@ mod tests {
         assert_eq!(seen, ends);
     }
 
-    /// A problem begins when it is found twice in a row. Its text follows other words, and not other numbers.
+    /// A problem begins when two consecutive polls find it. Its message is updated when the words change, but not when
+    /// only numbers do.
     #[test]
     fn a_problem_that_lasts_is_told_once() {
         let mut known = Known::default();
@@ -247,7 +249,7 @@ mod tests {
             (Some("no answer"), false, Some("no answer")),
             (None, false, None),
         ] {
-            assert_eq!(known.take_in(problem.map(str::to_owned)), begins, "{problem:?}");
+            assert_eq!(known.record_problem(problem.map(str::to_owned)), begins, "{problem:?}");
             assert_eq!(known.problem.as_deref(), status);
         }
     }

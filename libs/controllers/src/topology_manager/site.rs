@@ -1,5 +1,6 @@
-//! One site: the task that looks at it, with its own interval and its own sessions, so that no site's silence slows another's detection (report B38); and
-//! beside it the task that keeps the site at the primary, whose statements may take long and must not delay a look.
+//! One site's tasks. The probe task has its own interval and sessions, so that an unresponsive site cannot slow failure
+//! detection for another (report B38). Convergence has a separate task, because its statements can be slow and must not
+//! delay a probe.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,10 +8,11 @@ use std::time::Duration;
 use super::converge::{self, Converged};
 use super::semi_sync::{self, SemiSyncError};
 use crate::common::{inspection, probe};
-use bloodraven_failover::claim::{self, Claim};
-use bloodraven_failover::detection::Look;
+use bloodraven_failover::durability;
 use bloodraven_failover::fitness::Inspection;
-use bloodraven_failover::{durability, reclone};
+use bloodraven_failover::health::detection::Look;
+use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_failover::repair::reclone;
 use bloodraven_ports::{Clock, Database, GroupStore};
 use bloodraven_types::group::{FailoverRecord, SiteSpec};
 use bloodraven_types::{Group, Phase, SiteName, Timestamp};
@@ -21,35 +23,35 @@ use super::report::{Report, Reporter};
 use super::steps::{Generation, Step};
 use crate::common::step_context::StepContext;
 
-/// A look has its poll's interval to be answered in, within these bounds: a site that swallows packets is so found out as fast
-/// as one that refuses them.
-const SHORTEST: Duration = Duration::from_millis(500);
-const LONGEST: Duration = Duration::from_secs(2);
+/// The probe timeout is the poll interval, clamped to these bounds. A site that drops packets is then detected as
+/// quickly as one that refuses connections.
+const MIN_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+const MAX_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What is told of a site.
+/// An update about one site, sent to the group's task.
 pub(crate) struct SiteUpdate {
     pub(crate) site: SiteName,
     pub(crate) what: SiteChange,
 }
 
-/// What it is.
+/// The content of a [`SiteUpdate`].
 pub(crate) enum SiteChange {
     /// A probe, and the topology generation at which it began.
     Look(Look, u64),
-    /// Its commits and settings.
+    /// The site's commit activity and settings.
     Inspected(Box<Inspection>),
-    /// What became of its replication from that primary.
+    /// The result of converging the site on the named primary.
     Converged(SiteName, Converged),
-    /// What keeps it from doing its part of `spec.durability`; nothing when it does.
+    /// The problem that keeps the site from meeting `spec.durability`, if any.
     SemiSync(Option<String>),
 
-    /// What keeps its sidecar from doing its part; nothing when it does.
+    /// The problem of the site's sidecar, if any.
     Sidecar(Option<String>),
-    /// When the first of its sidecar's certificates ends.
+    /// The earliest expiry time of the sidecar's certificates.
     Certificate(Timestamp),
 }
 
-/// What the tasks of a site work with.
+/// The clients and state shared by a site's tasks.
 #[derive(Clone)]
 pub(crate) struct Site<D: Database, S: GroupStore, C: Clock> {
     pub(crate) ctx: StepContext<D, S, C>,
@@ -61,7 +63,7 @@ pub(crate) struct Site<D: Database, S: GroupStore, C: Clock> {
 }
 
 impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
-    /// Looks at the site until cancelled, and says in `answered` which of its looks had an answer.
+    /// Probes the site until cancelled, and publishes to `answered` whether each probe got a response.
     pub(crate) async fn look(mut self, answered: [watch::Sender<bool>; 2]) {
         let interval = self
             .group
@@ -75,8 +77,8 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
         let mut recorded = primary_as_recorded(&self.group.borrow());
         let cancel = self.cancel.clone();
         loop {
-            // A recorded failover and another active site are looked at without waiting for the next poll: a follower that is not
-            // re-pointed yet would receive from a former primary that comes back what the new one has never had.
+            // Probe immediately when a failover is recorded or the active site changes. A replica that is not repointed
+            // yet could receive transactions that the new primary never had from a returning former primary.
             let next = async {
                 tokio::select! {
                     biased;
@@ -84,7 +86,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
                         due = clock.monotonic() + interval;
                         true
                     }
-                    changed = moved(&mut self.group, &mut recorded) => changed,
+                    changed = wait_for_primary_change(&mut self.group, &mut recorded) => changed,
                 }
             };
             match cancel.run_until_cancelled(next).await {
@@ -93,14 +95,18 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
             }
             let began = clock.monotonic();
             let known = self.group.borrow().clone();
-            let deadline = known.spec.poll_interval.get().clamp(SHORTEST, LONGEST);
+            let deadline = known
+                .spec
+                .poll_interval
+                .get()
+                .clamp(MIN_PROBE_TIMEOUT, MAX_PROBE_TIMEOUT);
             let look = probe::detect(&self.ctx, &self.site, deadline).await;
             let took = clock.monotonic().saturating_sub(began);
             let site = &self.site.name;
             (self.report)(&known.key, Report::Polled { site, took });
             let has_answered = matches!(look, Look::Answered(_));
             if !self
-                .tell(SiteChange::Look(look, known.status.topology_generation))
+                .send_update(SiteChange::Look(look, known.status.topology_generation))
                 .await
             {
                 break;
@@ -111,8 +117,8 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
         }
     }
 
-    /// Reads the site's commits and settings after each successful probe. This is a task of its own, so that a statement that hangs delays
-    /// neither the probes nor the repairs.
+    /// Reads the site's commits and settings after each successful probe. This is a task of its own, so that a
+    /// statement that hangs delays neither the probes nor the repairs.
     pub(crate) async fn inspect(self, mut answered: watch::Receiver<bool>) {
         while matches!(self.cancel.run_until_cancelled(answered.changed()).await, Some(Ok(()))) {
             if !*answered.borrow_and_update() {
@@ -121,19 +127,19 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
             let known = self.group.borrow().clone();
             match inspection::inspect(&self.ctx, &known, &self.site).await {
                 Ok(found) => {
-                    if *answered.borrow() && !self.tell(SiteChange::Inspected(Box::new(found))).await {
+                    if *answered.borrow() && !self.send_update(SiteChange::Inspected(Box::new(found))).await {
                         return;
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(group = %known.key, site = %self.site.name, %error, "the site's settings were not read")
+                    tracing::debug!(group = %known.key, site = %self.site.name, %error, "could not read the site's settings")
                 }
             }
         }
     }
 
-    /// Keeps the site at the primary, and the primary's commits as durable as the spec asks for, after each look that had an answer,
-    /// until cancelled or no looks come any more.
+    /// Reconciles the site's replication source and semi-sync settings after each successful probe, until cancelled or
+    /// until the probe task stops.
     pub(crate) async fn follow(self, mut answered: watch::Receiver<bool>, generation: Generation) {
         while matches!(self.cancel.run_until_cancelled(answered.changed()).await, Some(Ok(()))) {
             if !*answered.borrow_and_update() {
@@ -146,7 +152,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
             let converged = follow(&self.ctx, &known, primary, &self.site, &generation).await;
             let kept = reconcile_semi_sync(&self.ctx, &known, primary, &self.site, &generation).await;
 
-            // Of a site that has fallen silent meanwhile nothing is known any more.
+            // Discard the results if the site has stopped responding in the meantime.
             if !*answered.borrow() {
                 continue;
             }
@@ -157,15 +163,15 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
             .into_iter()
             .flatten()
             {
-                if !self.tell(news).await {
+                if !self.send_update(news).await {
                     return;
                 }
             }
         }
     }
 
-    /// Whether the group's task still listens.
-    async fn tell(&self, what: SiteChange) -> bool {
+    /// Sends an update to the group's task. Returns whether that task is still running.
+    async fn send_update(&self, what: SiteChange) -> bool {
         let news = SiteUpdate {
             site: self.site.name.clone(),
             what,
@@ -174,15 +180,15 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
     }
 }
 
-/// The last failover, and the site that takes writes.
+/// The last failover and the active site.
 type RecordedPrimary = (Option<FailoverRecord>, Option<SiteName>);
 
 fn primary_as_recorded(group: &Group) -> RecordedPrimary {
     (group.status.last_failover.clone(), group.status.active_site.clone())
 }
 
-/// Waits until the object says something else of the primary. Whether there is still a group to look for.
-async fn moved(group: &mut watch::Receiver<Arc<Group>>, known: &mut RecordedPrimary) -> bool {
+/// Waits until the recorded primary changes. Returns whether the group still exists.
+async fn wait_for_primary_change(group: &mut watch::Receiver<Arc<Group>>, known: &mut RecordedPrimary) -> bool {
     loop {
         if group.changed().await.is_err() {
             return false;
@@ -203,8 +209,8 @@ fn unclaimed_primary(group: &Group) -> Option<&SiteSpec> {
     group.site(group.status.active_site.as_ref()?)
 }
 
-/// Begins a step of the followers' convergence. It rests for a claim that is asked for, and only until then: after the run, every follower has to be
-/// brought to the new primary at once.
+/// Begins a convergence step. Convergence pauses only while a run is waiting for the claim: after the run, every
+/// replica must be repointed to the new primary immediately.
 fn begin_upkeep<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -218,7 +224,7 @@ fn begin_upkeep<D: Database, S: GroupStore, C: Clock>(
     }
 }
 
-/// Keeps a follower at the primary (PF-TOP-04).
+/// Keeps a replica replicating from the primary (PF-TOP-04).
 async fn follow<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -237,12 +243,13 @@ async fn follow<D: Database, S: GroupStore, C: Clock>(
             detail: Some(detail),
         });
     }
-    // A replaced generation's step on this site goes first: two that re-point one follower would undo each other.
+    // Let a previous generation's step on this site finish first. Two steps that repoint one replica would undo each
+    // other.
     let _step = begin_upkeep(ctx, group, site, generation)?;
     converge::converge(ctx, &group.key, primary, site).await
 }
 
-/// Keeps the site's part of semi-sync replication.
+/// Reconciles the site's semi-sync settings.
 async fn reconcile_semi_sync<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -257,7 +264,7 @@ async fn reconcile_semi_sync<D: Database, S: GroupStore, C: Clock>(
     match semi_sync::reconcile(ctx, group, primary, site).await {
         Ok(problem) => Some(problem),
         Err(error @ (SemiSyncError::Busy | SemiSyncError::Store(_))) => {
-            tracing::debug!(group = %group.key, site = %site.name, %error, "semi-sync is looked at again");
+            tracing::debug!(group = %group.key, site = %site.name, %error, "could not reconcile semi-sync; retrying");
             None
         }
         Err(SemiSyncError::Server(error)) => Some(Some(error.to_string())),

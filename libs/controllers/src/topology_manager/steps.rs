@@ -1,8 +1,8 @@
-//! Which steps on the sites are in flight, across the generations of a group's tasks (PF-CLM-09).
+//! Tracks the steps in flight on the sites, across generations of a group's tasks (PF-CLM-09).
 //!
-//! A changed spec makes a group's tasks anew while a step of the former ones may still be on its way to a server. What the
-//! former tasks knew is in the object, where the new ones read it; only such a step is not, so it is handed over here: the
-//! new tasks leave its site alone, and no claim is granted, until it is done.
+//! A spec change restarts a group's tasks, possibly while a step of the old tasks is still running on a server. The new
+//! tasks read all other state from the object, but such a step is not stored there, so it is tracked here. Until it
+//! completes, the new tasks leave its site alone and no claim is granted.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,11 +11,11 @@ use std::time::Duration;
 use bloodraven_types::fact::Waiting;
 use bloodraven_types::{GroupKey, SiteName, WaitReason};
 
-/// The steps of every group of this process.
+/// The steps in flight for all groups of this process.
 #[derive(Clone, Debug, Default)]
 pub struct Steps(Arc<Mutex<State>>);
 
-/// One life of a group's tasks.
+/// One generation of a group's tasks, from their start until they are replaced.
 #[derive(Clone, Debug)]
 pub struct Generation {
     steps: Steps,
@@ -23,7 +23,7 @@ pub struct Generation {
     number: u64,
 }
 
-/// A step in flight; it is done when this is dropped.
+/// A step in flight. Dropping the value marks the step as complete.
 #[derive(Debug)]
 pub struct Step {
     generation: Generation,
@@ -33,13 +33,13 @@ pub struct Step {
 #[derive(Debug, Default)]
 struct State {
     generations: HashMap<GroupKey, u64>,
-    /// Until when the convergence of a group's followers rests, monotonic.
-    resting_until: HashMap<GroupKey, Duration>,
+    /// Until when each group's replica convergence is paused, on the monotonic clock.
+    paused_until: HashMap<GroupKey, Duration>,
     in_flight: HashMap<(GroupKey, SiteName), u64>,
 }
 
 impl Steps {
-    /// A group's tasks are made anew.
+    /// Starts a new generation of a group's tasks.
     pub fn generation(&self, group: &GroupKey) -> Generation {
         let mut state = self.state();
         let number = state.generations.entry(group.clone()).or_default();
@@ -51,7 +51,7 @@ impl Steps {
         }
     }
 
-    /// What a claim would have to wait for: a step of the group's present tasks, or of replaced ones.
+    /// The reason that a claim must wait, if a step of the group's current or replaced tasks is in flight.
     pub fn waiting(&self, group: &GroupKey) -> Option<Waiting> {
         let state = self.state();
         let present = state.generations.get(group).copied().unwrap_or_default();
@@ -70,14 +70,14 @@ impl Steps {
         };
         Some(Waiting {
             reason,
-            detail: format!("{who} is still at work on site \"{site}\""),
+            detail: format!("{who} still has an operation in progress on site \"{site}\""),
         })
     }
 
-    /// Lets the convergence of the group's followers rest until then, so that a claim can be granted between two steps. Servers that take a second
-    /// for an answer are never without one otherwise.
-    pub fn rest(&self, group: &GroupKey, until: Duration) {
-        self.state().resting_until.insert(group.clone(), until);
+    /// Pauses the group's replica convergence until the given time, so that a claim can be granted between two steps.
+    /// With servers that take a second to respond, some step would otherwise always be in flight.
+    pub fn pause_upkeep(&self, group: &GroupKey, until: Duration) {
+        self.state().paused_until.insert(group.clone(), until);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -86,18 +86,19 @@ impl Steps {
 }
 
 impl Generation {
-    /// Begins a step of the followers' convergence, which is done after each look anyway; nothing while it [rests](Steps::rest).
+    /// Begins a convergence step, which is repeated after every probe anyway. Returns `None` while convergence is
+    /// [paused](Steps::pause_upkeep).
     pub fn begin_upkeep(&self, site: &SiteName, now: Duration) -> Option<Step> {
-        let rests = self
+        let is_paused = self
             .steps
             .state()
-            .resting_until
+            .paused_until
             .get(&self.group)
             .is_some_and(|until| now < *until);
-        if rests { None } else { self.begin(site) }
+        if is_paused { None } else { self.begin(site) }
     }
 
-    /// Begins a step on a site; nothing while another one is in flight there.
+    /// Begins a step on a site. Returns `None` while another step is in flight there.
     pub fn begin(&self, site: &SiteName) -> Option<Step> {
         let mut state = self.steps.state();
         let key = (self.group.clone(), site.clone());
@@ -131,15 +132,16 @@ mod tests {
         steps.waiting(&group(name)).map(|waiting| waiting.reason)
     }
 
-    /// A step of replaced tasks keeps their successors off its site, and keeps the claim from being granted, until it is
-    /// done; a step of the present tasks is waited for under its own name. spec: PF-CLM-09, PF-ADM-12
+    /// Until it completes, a step of replaced tasks keeps their successors off its site and blocks the claim. A step of
+    /// the current tasks blocks the claim with a different wait reason.
+    /// spec: PF-CLM-09, PF-ADM-12
     #[test]
     fn a_predecessors_step_is_waited_for() {
         let steps = Steps::default();
         let (iad, pdx) = (SiteName::new("iad"), SiteName::new("pdx"));
         let former = steps.generation(&group("orders"));
         let step = former.begin(&iad).unwrap();
-        assert!(former.begin(&iad).is_none(), "one step a site");
+        assert!(former.begin(&iad).is_none(), "one step per site");
         assert_eq!(reason(&steps, "orders"), Some(WaitReason::RecoveryInFlight));
         assert_eq!(reason(&steps, "billing"), None);
 
@@ -156,21 +158,22 @@ mod tests {
         assert_eq!(reason(&steps, "orders"), None);
     }
 
-    /// While a claim is asked for, no further convergence of that group begins, but a repair does. It goes on by itself: a target that has to be
-    /// pointed at the primary could otherwise never be granted. spec: PF-ADM-12
+    /// While a claim is requested, the group starts no convergence step, but repairs still start. The pause expires
+    /// automatically; otherwise a target that must first be repointed to the primary would block the grant forever.
+    /// spec: PF-ADM-12
     #[test]
     fn upkeep_rests_for_a_claim() {
         let (steps, site) = (Steps::default(), SiteName::new("iad"));
         let (orders, billing) = (steps.generation(&group("orders")), steps.generation(&group("billing")));
         let second = Duration::from_secs(1);
-        steps.rest(&group("orders"), second * 10);
+        steps.pause_upkeep(&group("orders"), second * 10);
         assert!(orders.begin_upkeep(&site, second * 9).is_none());
         assert!(billing.begin_upkeep(&site, second * 9).is_some());
         assert!(orders.begin(&site).is_some());
         assert!(orders.begin_upkeep(&site, second * 10).is_some());
     }
 
-    /// Steps of one group do not concern another one, also where sites have the same names. spec: PF-CLM-09
+    /// One group's steps do not affect another group, even if their sites have the same names. spec: PF-CLM-09
     #[test]
     fn groups_do_not_wait_for_one_another() {
         let steps = Steps::default();

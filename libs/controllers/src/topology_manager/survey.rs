@@ -1,40 +1,40 @@
-//! The survey: every site and every candidate's sidecar, live and all at once.
+//! The candidate survey of an emergency failover: probes every site and every candidate's sidecar concurrently.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
 use crate::common::time::timeout;
-use bloodraven_failover::detection::Look;
+use bloodraven_failover::checks::gtids::received;
 use bloodraven_failover::durability;
 use bloodraven_failover::fitness::code;
 use bloodraven_failover::fitness::settings::assess;
-use bloodraven_failover::gtids::received;
+use bloodraven_failover::health::detection::Look;
 use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, ServerAddress, ServerObservation, Sidecars};
 use bloodraven_types::emergency::{Consent, SurveyAnswer, SurveyCandidates, Surveyed, SurveyedSite};
+use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::words::EmergencyCause;
 use bloodraven_types::{ConfigDuration, Fact, Group, SiteRole};
 use futures::future::{Either, select};
 
 use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext};
-use crate::common::stop_receiver::STOPPED;
+use crate::common::stop_receiver::OPTIONAL_PROBE_TIMEOUT;
 use crate::common::{inspection, probe};
 
-/// How long a site may take to answer: the dead one is among those that are asked.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Timeout for probing a site. It is short because the lost primary is probed too.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a site may take to report its settings. For a slower one the recorded problems apply.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The errors for a locked account and for an expired password.
 const UNUSABLE_ACCOUNT: [u16; 3] = [3118, 1820, 1862];
-/// Before a look that follows one which came to nothing.
-const PAUSE: Duration = Duration::from_millis(500);
+/// The delay before repeating a survey that had no result.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Looks at every site (PF-TOP-01).
+/// Probes every site (PF-TOP-01).
 ///
 /// # Errors
-/// [`Refused`] when the record no longer asks for it.
+/// [`Refused`] when the status no longer calls for this command.
 pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
     ctx: &StepContext<D, S, C>,
     sidecars: &X,
@@ -42,7 +42,7 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     if given.command.paced {
-        ctx.clock.sleep(PAUSE).await;
+        ctx.clock.sleep(RETRY_DELAY).await;
     }
     let group = ctx.store.get(&given.about.group).await.map_err(Refused::Gone)?;
     bloodraven_failover::emergency::check_claimed(&group, &given.about)?;
@@ -51,9 +51,13 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
         .and_then(|run| run.source_site.as_ref())
         .filter(|_| given.command.stopped);
     let looks = group.spec.sites.iter().map(|site| async {
-        let patience = if source == Some(&site.name) { STOPPED } else { PATIENCE };
-        let look = probe::detect(ctx, site, patience);
-        let (look, consent) = both(look, consent(sidecars, &group, site, given)).await;
+        let probe_timeout = if source == Some(&site.name) {
+            OPTIONAL_PROBE_TIMEOUT
+        } else {
+            PROBE_TIMEOUT
+        };
+        let look = probe::detect(ctx, site, probe_timeout);
+        let (look, consent) = probe_and_consent(look, consent(sidecars, &group, site, given)).await;
         let delay = match &look {
             Look::Answered(observation) => observation.channels.iter().map(|channel| channel.delay_seconds).max(),
             Look::Saturated(_) | Look::Silent(_) => None,
@@ -102,7 +106,8 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
     Ok(Fact::Surveyed(Surveyed { sites }))
 }
 
-/// Why a candidate would get no acknowledgements. Other login errors prove nothing, since the account may be limited to the replicas' hosts.
+/// Why a candidate would get no acknowledgements. Other login errors prove nothing, since the account may be limited to
+/// the replicas' hosts.
 async fn replication_login_error<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -120,13 +125,16 @@ async fn replication_login_error<D: Database, S: GroupStore, C: Clock>(
     matches!(&error, DatabaseError::Refused { code, .. } if UNUSABLE_ACCOUNT.contains(code)).then(|| error.to_string())
 }
 
-/// What a site's server and its sidecar answer. No site is promoted whose server is silent, so its sidecar is not waited for: it went with
-/// the host, and the outage would last until it has been given up.
-async fn both(look: impl Future<Output = Look>, consent: impl Future<Output = Consent>) -> (Look, Consent) {
+/// Awaits a site's probe and its sidecar's consent. A site whose server is unreachable is never promoted, so its
+/// sidecar is not waited for. The sidecar probably went down with the host, and its timeout would prolong the outage.
+async fn probe_and_consent(
+    look: impl Future<Output = Look>,
+    consent: impl Future<Output = Consent>,
+) -> (Look, Consent) {
     match select(pin!(look), pin!(consent)).await {
         Either::Left((look @ Look::Answered(_), consent)) => (look, consent.await),
         Either::Left((look @ (Look::Saturated(_) | Look::Silent(_)), _)) => {
-            let detail = "it was not waited for, as the server is silent".to_owned();
+            let detail = "the sidecar was not waited for because the server is unreachable".to_owned();
             (look, Consent::Missing { detail })
         }
         Either::Right((consent, look)) => (look.await, consent),
@@ -150,8 +158,9 @@ fn answer(look: Look) -> SurveyAnswer {
     }
 }
 
-/// Whether a receiver has heard of a source since the server's start, as far as the server can tell: without the performance schema it
-/// counts no transactions, and a busy source sends no heartbeats. A server without a channel was detached once it had applied everything.
+/// Whether a receiver has heard from a source since the server started, as far as the server can tell. Without the
+/// Performance Schema it counts no transactions, and a busy source sends no heartbeats. A server without a channel was
+/// detached after it had applied everything.
 fn has_heard(observation: &ServerObservation) -> bool {
     let channels = &observation.channels;
     channels.is_empty()
@@ -174,11 +183,11 @@ async fn consent<X: Sidecars>(
 
     match sidecars.consent(&group.key, site, given.command.lease_epoch).await {
         Ok(consented) if consented.epoch >= given.command.lease_epoch => Consent::Given {
-            // The sidecar measured on its own clock, so its promise gets a twentieth of it for clocks of different speeds.
+            // The sidecar measured the time on its own clock, so add 5% for clock drift.
             promise_left: ConfigDuration::new(consented.promise_runs_for + consented.promise_runs_for / 20),
         },
         Ok(consented) => Consent::Missing {
-            detail: format!("its sidecar has consented to epoch {} only", consented.epoch),
+            detail: format!("its sidecar has only consented to epoch {}", consented.epoch),
         },
         Err(error) => Consent::Missing {
             detail: error.to_string(),
@@ -186,11 +195,13 @@ async fn consent<X: Sidecars>(
     }
 }
 
-/// The problem of a sidecar whose server has lost the lease right after an emergency failover opened it. A sidecar that cannot reach the API
-/// server still consents, so without this check its server would be opened and fenced over and over.
+/// The problem of a sidecar whose server lost the lease right after an emergency failover made it writable. A sidecar
+/// that cannot reach the API server still consents, so without this check its server would be promoted and fenced over
+/// and over.
 async fn would_lose_lease_again<X: Sidecars>(sidecars: &X, group: &Group, site: &SiteSpec) -> Option<SiteProblem> {
     let run = group.status.emergency.as_deref()?;
-    if run.cause != EmergencyCause::NoWriter || !bloodraven_failover::emergency::was_just_opened(group, run, &site.name)
+    if run.cause != EmergencyCause::NoWriter
+        || !bloodraven_failover::emergency::was_just_promoted(group, run, &site.name)
     {
         return None;
     }
@@ -210,12 +221,16 @@ mod tests {
 
     use super::*;
 
-    /// A host that is gone costs the survey what its server is given, not what its sidecar is given on top.
+    /// A host that is down costs the survey only the server's timeout, not the sidecar's as well.
     #[test]
     fn a_silent_server_is_not_waited_for_twice() {
         let silent = Look::Silent("no answer".to_owned());
-        let (_, consent) = both(ready(silent), pending()).now_or_never().unwrap();
+        let (_, consent) = probe_and_consent(ready(silent), pending()).now_or_never().unwrap();
         assert!(matches!(consent, Consent::Missing { .. }), "{consent:?}");
-        assert!(both(pending(), ready(Consent::NotNeeded)).now_or_never().is_none());
+        assert!(
+            probe_and_consent(pending(), ready(Consent::NotNeeded))
+                .now_or_never()
+                .is_none()
+        );
     }
 }

@@ -1,9 +1,9 @@
-//! What the status writer says of a hold that stands, and of programs that give no sign of life.
+//! How the status writer reports a hold in effect and controllers that send no heartbeat.
 
 use std::time::Duration;
 
 use bloodraven_failover::LogLine;
-use bloodraven_failover::claim::{Claim, holder};
+use bloodraven_failover::ownership::claim::{Claim, holder};
 use bloodraven_sim::setting::{SOURCE, TARGET, run_id};
 use bloodraven_sim::{Event, Kind, Setting, World};
 use bloodraven_types::group::{Condition, PlannedFailoverHold};
@@ -13,7 +13,7 @@ use crate::common::{assert_took, ending};
 use crate::durability::{SECOND, emitted, play_restarting, written};
 use crate::story::{play, wait_for, wait_for_end, wait_for_phase};
 
-/// The status writer is left alone, and ended now and then.
+/// Restart intervals of the status writer: never, and periodically.
 const RESTARTS: [Option<Duration>; 2] = [None, Some(Duration::from_secs(37))];
 
 fn has_released_a_hold(world: &World) -> bool {
@@ -21,8 +21,8 @@ fn has_released_a_hold(world: &World) -> bool {
     world.journal().position(released).is_some()
 }
 
-/// A standing hold is told every ten minutes, also across restarts of the status writer, until it is acknowledged; the acknowledgement is
-/// taken at once. spec: PF-HLD-03, PF-HLD-04, PF-HLD-05
+/// A hold is reported every ten minutes, even across status writer restarts, until an acknowledgement clears it
+/// immediately. spec: PF-HLD-03, PF-HLD-04, PF-HLD-05
 #[test]
 fn a_hold_is_told_until_it_is_acknowledged() {
     for every in RESTARTS {
@@ -59,8 +59,8 @@ fn a_hold_is_told_until_it_is_acknowledged() {
     }
 }
 
-/// A hold that nothing on the object carries any more is released without a restart, and that is said; a condition alone is enough
-/// to carry it. spec: PF-HLD-03
+/// A condition alone keeps a hold in effect; once nothing on the object records the hold, it is released without a
+/// restart and logged. spec: PF-HLD-03
 #[test]
 fn a_hold_that_nothing_carries_is_released() {
     let world = Setting::new(48).build();
@@ -92,8 +92,8 @@ fn a_hold_that_nothing_carries_is_released() {
     assert!(released.is_some());
 }
 
-/// A program that gives no sign of life delays the grant and nothing else: it is named, the source is not fenced in vain, and the run goes
-/// on once it is back. spec: PF-ADM-12, PF-DUR-13
+/// A controller without a heartbeat only delays the grant: it is named, the source is not fenced, and the run proceeds
+/// once it is back. spec: PF-ADM-12, PF-DUR-13
 #[test]
 fn a_missing_program_delays_the_grant() {
     for name in ["fencer", "lag-watcher", "promoter", "publisher", "topology-manager"] {
@@ -113,7 +113,7 @@ fn a_missing_program_delays_the_grant() {
             let waits = |group: &Group| group.run().and_then(|run| run.admission.wait_reason);
             wait_for(&world, 10, |group| waits(group) == Some(expected)).await;
             let detail = world.group().run().unwrap().admission.wait_detail.clone();
-            let is_named = detail == Some(format!("no sign of life of {name}"));
+            let is_named = detail == Some(format!("no response from {name}"));
             assert!(is_named || expected == WaitReason::ManagerAbsent, "{name}: {detail:?}");
             world.time.sleep(60 * SECOND).await;
             assert_eq!(world.journal().role_changes(SOURCE), [], "{name}");
@@ -124,8 +124,8 @@ fn a_missing_program_delays_the_grant() {
     }
 }
 
-/// Without a topology manager a run that holds the claim is told of once and ends after five minutes, also across restarts of the
-/// status writer; one that waits for the claim says so and ends in time. spec: PF-DUR-09, PF-ADM-04
+/// Without a topology manager, a run that holds the claim is reported once and ends after five minutes, even across
+/// status writer restarts; a run that waits for the claim times out in admission. spec: PF-DUR-09, PF-ADM-04
 #[test]
 fn a_run_without_its_manager_ends() {
     for every in RESTARTS {
@@ -137,7 +137,7 @@ fn a_run_without_its_manager_ends() {
                 .edit(|group| group.spec.planned_failover.max_lag_wait = an_hour);
             world.state().annotate(Some(TARGET));
             wait_for_phase(&world, Phase::Draining).await;
-            // Nothing that is told arrives any more, so the run waits for its target for an hour.
+            // Every message is lost from now on, so the run would wait an hour for its target.
             world.state().post.faults.lost = 1000;
             world.state().post.silent.insert("topology-manager");
             world.time.sleep(400 * SECOND).await;

@@ -1,4 +1,4 @@
-//! The promoted target is the only writer, or the run does not succeed.
+//! A run succeeds only if the promoted target is the only writer.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use crate::common::{
 };
 use crate::promote::{failed, promoted, reason};
 
-/// A site of whatever role that is opened after the gate has seen it read-only, and a source that has taken a write since, whose fence was
-/// set again, are found once the target is open: the run is held, the writers are named, and no program fences a site.
+/// A site of any role that became writable after the gate, or a source that accepted a write and was fenced again, is
+/// detected after the promotion: the run ends in a hold that names the writer, and no site is fenced.
 /// spec: PF-PRO-11, PF-HLD-01
 #[test]
 fn a_writer_beside_the_target_is_held() {
@@ -49,7 +49,7 @@ fn a_writer_beside_the_target_is_held() {
     }
 }
 
-/// A promoter that stood still past its deadline finds a second writer with its last look too. spec: PF-PRO-11
+/// A promoter that was paused past its deadline still detects a second writer in its final check. spec: PF-PRO-11
 #[test]
 fn a_writer_found_by_the_last_look_is_held() {
     let world = run_in(Phase::Promoting);
@@ -63,8 +63,8 @@ fn a_writer_found_by_the_last_look_is_held() {
     assert_eq!(ending(&take_in(&world, fact)).0, Outcome::ManualRecoveryRequired);
 }
 
-/// A site that answered read-only at the gate and is silent now holds the publication up for half a second at most, and is a warning of
-/// the success. spec: PF-PRO-11, PF-OBS-02
+/// A site that was read-only at the gate and is now unresponsive delays publication by at most half a second and
+/// produces a warning. spec: PF-PRO-11, PF-OBS-02
 #[test]
 fn a_site_silent_at_the_confirmation_is_told() {
     for site in [SOURCE, PEER, READER] {

@@ -1,4 +1,5 @@
-//! The annotation and its user: whatever is written while something else is judged survives and is judged next.
+//! Concurrent edits of the request annotation: a value written while another is evaluated survives and is evaluated
+//! next.
 
 use std::time::Duration;
 
@@ -9,9 +10,9 @@ use bloodraven_sim::random::Random;
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, run_id};
 use bloodraven_sim::{Event, FaultPoint, Setting, World, Writer};
 use bloodraven_types::annotation::{self, PlannedFailoverRequest};
+use bloodraven_types::enums::OnCooldown;
 use bloodraven_types::fact::Requested;
 use bloodraven_types::group::FailoverRecord;
-use bloodraven_types::words::OnCooldown;
 use bloodraven_types::{EventReason, Fact, Group, Outcome, Phase, PlannedFailover, Reason, Revision, RunRef, SiteName};
 
 use crate::common::ending;
@@ -19,23 +20,23 @@ use crate::story::{WRITES_AT_START, play, until_ended};
 
 const INTERLEAVINGS: u64 = 1_000;
 
-/// What becomes of a user's annotations, with every process of a deployment in the world.
+/// Runs `user` against a full deployment and returns the group once it has settled.
 fn until_quiet(world: &World, user: impl Future<Output = ()>) -> Group {
     play(world, async {
         user.await;
         until_ended(world, Duration::from_secs(400)).await;
-        // Long enough for a request that was told again, and for its answer.
+        // Long enough for a request to be redelivered and handled.
         world.time.sleep(Duration::from_secs(5)).await;
         world.group()
     })
 }
 
-/// The user rewrites the annotation while the removal of the value before is on its way: the new value survives, is
-/// judged next, and is refused beside the run that goes on. spec: PF-REQ-08, PF-REQ-06; report: B59
+/// A value written while the previous one is being removed survives, is evaluated next, and is rejected because a run
+/// is in progress. spec: PF-REQ-08, PF-REQ-06; report: B59
 #[test]
 fn a_value_written_meanwhile_survives() {
     let world = Setting::new(1).build();
-    // The run's first write begins it, the second one removes the annotation.
+    // The run's first write starts it, and the second removes the annotation.
     world.at_later(FaultPoint::BeforeWrite, WRITES_AT_START + 1, |state| {
         state.annotate(Some(PEER))
     });
@@ -55,8 +56,8 @@ fn a_value_written_meanwhile_survives() {
     assert!(rejected > told(PEER), "{}", journal.text());
 }
 
-/// An annotation as long as the API server takes it, of characters that take six times the room in a message, is refused and removed at
-/// once, with an Event that says why.
+/// A huge annotation, of characters that grow sixfold in a message, is rejected and removed immediately, with an Event
+/// that explains why.
 #[test]
 fn a_huge_value_is_refused_at_once() {
     let world = Setting::new(4).build();
@@ -69,7 +70,7 @@ fn a_huge_value_is_refused_at_once() {
     assert_eq!(group.annotation(annotation::PLANNED_FAILOVER), None);
     let journal = world.journal();
     let refused = journal.position(|event| {
-        matches!(event, Event::Emitted(EventReason::PlannedFailoverRejected, message) if message.contains("more than 512 bytes"))
+        matches!(event, Event::Emitted(EventReason::PlannedFailoverRejected, message) if message.contains("longer than 512 bytes"))
     });
     assert!(refused.is_some());
     let told =
@@ -77,7 +78,7 @@ fn a_huge_value_is_refused_at_once() {
     assert_eq!(told, None);
 }
 
-/// The same value once more after the success: the annotation goes, an Event says why, and no second run begins.
+/// Repeating a request after it succeeded removes the annotation with an Event and starts no second run.
 /// spec: PF-REQ-05; report: B59
 #[test]
 fn a_request_that_is_met_is_skipped() {
@@ -98,7 +99,7 @@ fn a_request_that_is_met_is_skipped() {
     assert_eq!(group.annotation(annotation::PLANNED_FAILOVER), None);
 }
 
-/// A deferred request whose annotation the user removes ends cancelled. spec: PF-REQ-07; report: B59
+/// A deferred request is canceled when the user removes its annotation. spec: PF-REQ-07; report: B59
 #[test]
 fn a_deferred_request_is_cancelled() {
     let world = Setting::new(3).build();
@@ -120,9 +121,8 @@ fn a_deferred_request_is_cancelled() {
     assert_eq!(ending(&group), (Outcome::NotStarted, Some(Reason::Canceled)));
 }
 
-/// A user who writes, rewrites and removes the annotation while the record writer judges what was read of it earlier: only the
-/// value that was judged is ever removed, or a copy of the run's own, and at the end each value has its answer.
-/// spec: PF-REQ-08, PF-REQ-06; report: B59
+/// While a user edits the annotation concurrently, the record writer removes only the value that it evaluated or a
+/// duplicate of the run's own, and every value is eventually handled. spec: PF-REQ-08, PF-REQ-06; report: B59
 #[test]
 fn a_thousand_interleavings() {
     for seed in 0..INTERLEAVINGS {
@@ -152,7 +152,7 @@ fn a_thousand_interleavings() {
     }
 }
 
-/// Reads the annotation, judges it a little later, and looks at what went meanwhile.
+/// Reads the annotation, evaluates it after a short delay, and checks which values were removed meanwhile.
 async fn judge_once(world: &World, writer: &mut SimRecordWriter, random: &mut Random, round: u32) {
     let group = world.group();
     let Some(value) = group.annotation(annotation::PLANNED_FAILOVER).map(str::to_owned) else {
@@ -162,7 +162,7 @@ async fn judge_once(world: &World, writer: &mut SimRecordWriter, random: &mut Ra
     let pause = random.duration(&(Duration::ZERO..=Duration::from_millis(15)));
     world.time.sleep(pause).await;
     if round >= 20 || random.chance(700) {
-        // Else the record writer goes on with what it knows, and the version of its write tells.
+        // Otherwise the record writer keeps its stale copy, and the version check on its write detects the change.
         writer.changed(&world.group());
     }
     let about = RunRef {
@@ -202,7 +202,7 @@ fn removals(entries: &[Entry]) -> Vec<&String> {
     removed.collect()
 }
 
-/// Whether a value asks for what the run does already.
+/// Whether `value` duplicates the run's own request.
 fn is_copy(run: &PlannedFailover, value: &str) -> bool {
     PlannedFailoverRequest::parse(value).is_ok_and(|request| {
         let wait = request.max_lag_wait;
@@ -210,8 +210,8 @@ fn is_copy(run: &PlannedFailover, value: &str) -> bool {
     })
 }
 
-/// The same user beside whole runs, with every process of a deployment: nothing stays unanswered, and no run is disturbed.
-/// spec: PF-REQ-08, PF-REQ-06; report: B59
+/// With a full deployment and concurrent edits during whole runs, every request is handled and no invariant is
+/// violated. spec: PF-REQ-08, PF-REQ-06; report: B59
 #[test]
 fn a_user_beside_whole_runs() {
     for seed in 0..50 {
@@ -223,7 +223,7 @@ fn a_user_beside_whole_runs() {
     }
 }
 
-/// Half a dozen changes of the annotation within the time that a run takes.
+/// Changes the annotation six times within the duration of a run.
 async fn meddle(world: &World, mut random: Random) {
     for change in 0..6_u64 {
         let value = match random.below(6) {
@@ -231,7 +231,7 @@ async fn meddle(world: &World, mut random: Random) {
             1 => Some(TARGET.to_owned()),
             2 => Some(format!("{PEER}:maxLagWait={}s", 10 + change)),
             3 => Some(format!("no site:{change}")),
-            // Each is a request of its own: no other has this wait.
+            // The unique `maxLagWait` makes each of these a distinct request.
             _ => Some(format!("{TARGET}:maxLagWait={}s", 10 + change)),
         };
         world.state().annotate(value.as_deref());

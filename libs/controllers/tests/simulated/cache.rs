@@ -1,4 +1,6 @@
-//! The dragonfly promoter and its `CacheReconciler` in the virtual world: what a takeover needs, and what becomes of one that goes wrong.
+//! The dragonfly promoter and its `CacheReconciler` in the simulation: a takeover's preconditions and failure modes.
+
+mod reconciler;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,18 +19,18 @@ use bloodraven_sim::setting::{PEER, SOURCE, TARGET};
 use bloodraven_sim::store::SimStore;
 use bloodraven_sim::{Setting, World};
 use bloodraven_types::cache::{CacheInquiry, CacheSiteRole, StaleReason};
+use bloodraven_types::enums::OnSyncTimeout::{self, Fail, Proceed};
 use bloodraven_types::group::FailoverRecord;
 use bloodraven_types::record::{OffsetState, Sessions};
-use bloodraven_types::words::OnSyncTimeout::{self, Fail, Proceed};
 use bloodraven_types::{Fact, Group, Outcome, Phase, Reason, SiteName, Warning};
 
 use crate::common::{after_a_crash, carry_out, ending, first_hand, silence, take_in, to_the_end};
 
-/// The labels of the caches' pods, of whose writes some are lost.
+/// The cache pods' labels, with injectable lost writes.
 #[derive(Clone)]
 struct Labels {
     caches: SimCaches,
-    /// How many of the next ones are.
+    /// The number of upcoming writes to lose.
     lost: Arc<AtomicU32>,
     /// Whether every pod was deleted.
     deleted: Arc<AtomicBool>,
@@ -61,7 +63,7 @@ impl CachePublication for Labels {
 
 type Promoter = DragonflyPromoter<SimCaches, Labels, SimDatabase, SimStore, SimClock>;
 
-/// A world with caches, and a run that has come to them.
+/// A world with caches, for testing the cache phases of a run.
 struct Scene {
     world: World,
     caches: SimCaches,
@@ -82,7 +84,7 @@ impl Scene {
         Self { world, caches, labels }
     }
 
-    /// A new process.
+    /// A newly started promoter process.
     fn promoter(&self) -> Promoter {
         DragonflyPromoter(CacheContext {
             cache: self.caches.clone(),
@@ -93,7 +95,7 @@ impl Scene {
         })
     }
 
-    /// Carries out what the record asks for; nothing when the process was ended at its await of that number.
+    /// Executes the record's command. Returns `None` if the process was killed at await point number `awaits`.
     fn perform(&self, promoter: &Promoter, is_first_hand: bool, awaits: u64) -> Option<Fact> {
         let given = if is_first_hand {
             first_hand(&self.world)
@@ -109,12 +111,12 @@ impl Scene {
         self.world.run(EndedAfter::after(awaits, act)).unwrap()
     }
 
-    /// Carries it out to its end, as the first process that does.
+    /// Executes the record's command to completion, as the first process to do so.
     fn carry_out(&self, promoter: &Promoter) -> Fact {
         self.perform(promoter, true, u64::MAX).unwrap()
     }
 
-    /// A run brought to its takeover, and the process that captured the offset.
+    /// A run advanced to its takeover, and the process that captured the offset.
     fn about_to_take_over() -> (Self, Promoter) {
         let scene = Self::new(Proceed);
         scene.world.bring_to(Phase::WaitingForDragonflySync);
@@ -129,7 +131,7 @@ impl Scene {
         change(self.caches.state().servers.get_mut(&SiteName::new(site)).unwrap());
     }
 
-    /// How many takeovers were asked for.
+    /// The number of takeovers requested.
     fn asked(&self) -> u32 {
         self.caches.state().asked.values().sum()
     }
@@ -144,16 +146,16 @@ impl Scene {
         let mut reconciler = CacheReconciler::default();
         for _ in 0..passes {
             let group = self.world.group();
-            self.world.run(reconciler.tend(&ctx, &group)).unwrap();
+            self.world.run(reconciler.reconcile(&ctx, &group)).unwrap();
             self.caches.client_write();
             self.wait(1);
         }
     }
 }
 
-/// A takeover is finished only on an answer that its own process heard: ended at any of its awaits, another process asks for nothing and
-/// says that it failed. The source then gets its traffic label back, and no session is reported as lost.
-/// spec: PF-DFY-03, PF-DFY-04, PF-DFY-06, PF-DFY-08; report: B64, B65
+/// A takeover succeeds only on a reply that its own process received. After a crash at any await point, the successor
+/// requests no second takeover and reports failure, the source regains its traffic label, and no session is reported
+/// lost. spec: PF-DFY-03, PF-DFY-04, PF-DFY-06, PF-DFY-08; report: B64, B65
 #[test]
 fn a_takeover_survives_every_crash() {
     for awaits in 0..200 {
@@ -189,7 +191,8 @@ fn a_takeover_survives_every_crash() {
     panic!("a takeover with more awaits than expected");
 }
 
-/// An offset that cannot be read is told as such, and a target that lags is waited for. spec: PF-DFY-01, PF-DFY-02
+/// An unreadable offset is reported as unavailable, and a lagging target is waited for until the sync times out.
+/// spec: PF-DFY-01, PF-DFY-02
 #[test]
 fn the_offset_is_captured_and_waited_for() {
     let scene = Scene::new(Fail);
@@ -214,7 +217,7 @@ fn the_offset_is_captured_and_waited_for() {
     assert_eq!(run.rollback.unwrap().reason, Reason::DragonflySyncTimeout);
 }
 
-/// Whatever happens to a cache after admission, MySQL waits for it for at most two seconds. spec: PF-DFY-01, PF-DFY-03
+/// No cache failure after admission delays MySQL by more than two seconds. spec: PF-DFY-01, PF-DFY-03
 #[test]
 fn a_sick_cache_adds_two_seconds_at_most() {
     type Trouble = fn(&Scene);
@@ -249,7 +252,7 @@ fn a_sick_cache_adds_two_seconds_at_most() {
     }
 }
 
-/// A target that keeps making progress is waited for, well beyond the time in which a stalled one is given up. spec: PF-DFY-01
+/// A target that keeps making progress is waited for well beyond the timeout for a stalled one. spec: PF-DFY-01
 #[test]
 fn a_target_that_makes_progress_is_waited_for() {
     let scene = Scene::new(Fail);
@@ -266,56 +269,6 @@ fn a_target_that_makes_progress_is_waited_for() {
     let waiting = promoter.carry_out(first_hand(&scene.world), CancelFlag::default());
     let (fact, ()) = scene.world.run(async { futures::join!(waiting, applying) }).unwrap();
     assert_eq!(fact.unwrap().name(), "cache-synced");
-}
-
-/// Admission attaches a detached target and reconnects a stalled one; a dead one is refused or skipped by the policy. spec: X-CCH-02
-#[test]
-fn admission_repairs_the_cache() {
-    type Trouble = fn(&mut SimCacheServer);
-    let detached: Trouble = |server| (server.follows, server.history, server.offset) = (None, 7, 0);
-    let stalled: Trouble = |server| server.offset = 3;
-    let dead: Trouble = |server| server.answers = CacheAnswers::Gone;
-    for (trouble, policy, expected) in [
-        (detached, Fail, Some(false)),
-        (stalled, Fail, Some(false)),
-        (dead, Proceed, Some(true)),
-        (dead, Fail, None),
-    ] {
-        let scene = Scene::new(policy);
-        scene.tend(2);
-        scene.caches.state().promoter = Some(Default::default());
-        scene.world.bring_to(Phase::Admitting);
-        scene.change(TARGET, trouble);
-        let is_skipped = match carry_out(&scene.world) {
-            Fact::Granted(granted) => Some(granted.cache_skip_reason.is_some()),
-            Fact::Refused(_) => None,
-            other => panic!("{other:?}"),
-        };
-        assert_eq!(is_skipped, expected);
-        let caches = scene.caches.state();
-        assert_eq!(caches.servers[&SiteName::new(TARGET)].offset, caches.acknowledged);
-    }
-}
-
-/// A slow API server does not make a replica that is briefly behind count as stalled. spec: X-CCH-02
-#[test]
-fn a_slow_api_server_is_no_stalled_link() {
-    let mut scene = Scene::new(Fail);
-    scene.tend(2);
-    scene.labels.list_time = Duration::from_secs(3);
-    scene.change(TARGET, |server| server.offset -= 1);
-    let DragonflyPromoter(ctx) = scene.promoter();
-    let inquiry = CacheInquiry::new(&scene.world.group().key, &SOURCE.into(), &TARGET.into(), true);
-    let replicating = async {
-        scene.world.time.sleep(Duration::from_secs(1)).await;
-        scene.change(TARGET, |server| server.offset += 1);
-    };
-    let checking = Box::pin(check_cache(&ctx, &inquiry, |_| async {}));
-    let (obstacle, ()) = scene
-        .world
-        .run(async { futures::join!(checking, replicating) })
-        .unwrap();
-    assert_eq!(obstacle, None);
 }
 
 /// When the target stalls, sessions count as lost only if the source has died. spec: PF-DFY-08
@@ -340,67 +293,8 @@ fn sessions_are_lost_only_on_evidence() {
     }
 }
 
-/// Wherever the process exits while it promotes a replica that was marked as superseded, that replica ends as the only master.
-/// spec: PF-TOP-08
-#[test]
-fn a_promotion_survives_every_crash() {
-    for awaits in 0..400 {
-        let scene = Scene::new(Proceed);
-        scene.tend(2);
-        scene.world.state().edit(|group| {
-            for site in group
-                .status
-                .dragonfly
-                .as_mut()
-                .unwrap()
-                .sites
-                .iter_mut()
-                .filter(|site| site.name != SOURCE)
-            {
-                site.stale_reason = Some(StaleReason::Superseded);
-            }
-        });
-        scene.change(SOURCE, |server| server.answers = CacheAnswers::Gone);
-        let (DragonflyPromoter(ctx), mut reconciler) = (scene.promoter(), CacheReconciler::default());
-        let passes = Box::pin(async {
-            for _ in 0..3 {
-                reconciler.tend(&ctx, &scene.world.group()).await;
-            }
-        });
-        let is_over = scene.world.run(EndedAfter::after(awaits, passes)).unwrap().is_some();
-        scene.tend(6);
-        let master = scene.world.group().status.dragonfly.unwrap().active_site;
-        assert_eq!(master, Some(SiteName::new(TARGET)), "{awaits}");
-        assert_eq!(
-            scene.caches.state().servers[&SiteName::new(PEER)].follows,
-            master,
-            "{awaits}"
-        );
-        if is_over {
-            return;
-        }
-    }
-    panic!("a promotion with more awaits than expected");
-}
-
-/// A master that does not answer is replaced once its pod is deleted, and not before. report: B65
-#[test]
-fn a_deleted_pod_is_gone() {
-    let scene = Scene::new(Proceed);
-    scene.tend(2);
-    scene.change(SOURCE, |server| server.answers = CacheAnswers::No);
-    for (is_deleted, master) in [(false, SOURCE), (true, TARGET)] {
-        scene.labels.deleted.store(is_deleted, Ordering::Relaxed);
-        scene.tend(5);
-        assert_eq!(
-            scene.world.group().status.dragonfly.unwrap().active_site,
-            Some(SiteName::new(master))
-        );
-    }
-}
-
-/// A cache that is a master already, or a source that is none, is not taken over. Nor is a master that was started anew since its offset
-/// was captured and has emptied its replica, however many writes it has had since. spec: PF-DFY-05; report: B66
+/// No takeover is requested if the target is already a master, the source is not one, or the source restarted since its
+/// offset was captured and emptied its replica, however many writes followed. spec: PF-DFY-05; report: B66
 #[test]
 fn another_master_is_not_taken_over() {
     type Trouble = fn(&Scene);
@@ -428,8 +322,9 @@ fn start_anew(scene: &Scene) {
     }
 }
 
-/// A process that has just synchronised the caches may ask for the takeover, whichever copy of the command is here first; any other process,
-/// and the same one after a while, cannot know whether it was asked for. spec: PF-DFY-04, report: B64
+/// The process that just synchronized the caches may request the takeover on any copy of the command; another process,
+/// or the same one later, may not, because it cannot know whether the takeover was already requested.
+/// spec: PF-DFY-04, report: B64
 #[test]
 fn the_copy_of_the_command_does_not_matter_to_the_process_that_synchronised() {
     for (seconds, same, asks) in [(0, true, true), (5, true, false), (0, false, false)] {
@@ -443,8 +338,8 @@ fn the_copy_of_the_command_does_not_matter_to_the_process_that_synchronised() {
     }
 }
 
-/// A takeover that could not be over by the end of its phase is not begun: the run goes on without it then, and the cache would
-/// move behind its back. spec: PF-DFY-07
+/// A takeover that could not finish within its phase is not started, because the cache would move after the run had
+/// continued without it. spec: PF-DFY-07
 #[test]
 fn no_takeover_is_begun_that_cannot_end_in_time() {
     for (seconds, begun) in [(67, true), (70, false)] {
@@ -460,8 +355,8 @@ fn no_takeover_is_begun_that_cannot_end_in_time() {
     }
 }
 
-/// The Service leads to the target alone, even when the source's label could not be taken away before: its process may be
-/// started again with old data. spec: PF-DFY-03, report: B67
+/// The Service ends up pointing only to the target, even if removing the source's label failed earlier, because the
+/// source may restart with stale data. spec: PF-DFY-03, report: B67
 #[test]
 fn the_old_master_loses_its_clients_for_good() {
     let (scene, promoter) = Scene::about_to_take_over();
@@ -477,7 +372,8 @@ fn the_old_master_loses_its_clients_for_good() {
     assert!(!caches.labels[&source].traffic && caches.labels[&SiteName::new(TARGET)].traffic);
 }
 
-/// A process that stood still after a takeover, or was told of it late, leaves the labels of a later run alone. spec: PF-DFY-06
+/// A process that was paused after a takeover, or got the reply late, does not change a later run's labels.
+/// spec: PF-DFY-06
 #[test]
 fn a_later_runs_labels_are_left_alone() {
     let slow = Some(TakeoverFault::Slow(Duration::from_secs(5)));
@@ -497,41 +393,7 @@ fn a_later_runs_labels_are_left_alone() {
     }
 }
 
-/// After a MySQL emergency the cache follows, by a takeover while its master lives, by what it has once that is gone.
-/// spec: PF-TOP-08
-#[test]
-fn the_cache_follows_an_emergency() {
-    for lives in [true, false] {
-        let scene = Scene::new(Proceed);
-        scene.tend(2);
-        let now = scene.world.wall_clock();
-        scene.world.state().edit(|group| {
-            group.status.active_site = Some(SiteName::new(TARGET));
-            group.status.last_failover = Some(FailoverRecord {
-                time: now,
-                target: SiteName::new(TARGET),
-                promotion_gtid_executed: None,
-            });
-        });
-        if !lives {
-            scene.change(SOURCE, |server| server.answers = CacheAnswers::No);
-        }
-        scene.tend(8);
-        assert_eq!(scene.caches.violations(), Vec::<String>::new(), "lives: {lives}");
-        let group = scene.world.group();
-        let status = group.status.dragonfly.as_deref().unwrap();
-        assert_eq!(status.active_site, Some(SiteName::new(TARGET)), "lives: {lives}");
-        let follows = |site: &str| scene.caches.state().servers[&SiteName::new(site)].follows.clone();
-        assert_eq!(follows(TARGET), None, "lives: {lives}");
-        assert_eq!(
-            follows(PEER),
-            Some(SiteName::new(TARGET)),
-            "the other replica is attached"
-        );
-    }
-}
-
-/// A cache that has moved beside a database that has not is told. spec: PF-DFY-09, PF-OBS-02
+/// A run that moved the cache but not MySQL ends with a warning. spec: PF-DFY-09, PF-OBS-02
 #[test]
 fn a_cache_that_moved_alone_is_told() {
     let (scene, promoter) = Scene::about_to_take_over();

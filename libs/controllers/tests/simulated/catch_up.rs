@@ -1,4 +1,4 @@
-//! Catching up: exactly the fenced set, within the time, with both servers watched.
+//! Catch-up: the target must reach exactly the fenced set in time, while both servers are monitored.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::common::{
     tell_no_set, timed, up,
 };
 
-/// A run that waits for the target, which has the source's last transactions only after the lag.
+/// A run in `WaitingForLag` whose target gets the source's last `behind` transactions only after `lag` seconds.
 fn waiting(lag: u64, behind: u32) -> World {
     let world = Setting::new(1).lag(Duration::from_secs(lag)).build();
     for _ in 0..behind {
@@ -26,8 +26,8 @@ fn waiting(lag: u64, behind: u32) -> World {
     world
 }
 
-/// The wait ends as soon as the target holds the fenced set, progress is told meanwhile, and the target's identity goes
-/// on the record with the promotion's intent. spec: PF-LAG-01, PF-PRO-01
+/// The wait reports progress and ends as soon as the target has the fenced set, and the promotion intent records the
+/// target's UUID. spec: PF-LAG-01, PF-PRO-01
 #[test]
 fn the_target_catches_up() {
     let world = waiting(7, 3);
@@ -53,10 +53,10 @@ fn the_target_catches_up() {
     );
 }
 
-/// What ends the wait, how soon, and why the run goes back then: `settings.maxLagWait`, whatever the target is late for; at once a
-/// transaction outside the fenced set, a set that cannot be read, and a source without its fence; after ten seconds a server that is
-/// silent or does not say which one it is, also when the target has caught up meanwhile.
-/// spec: PF-LAG-01, PF-LAG-02, PF-LAG-03, PF-LOS-01, PF-LOS-02, PF-PRO-03; report: B32
+/// Each failure ends the wait in its own time and rolls the run back with its reason. A late target fails after
+/// `settings.maxLagWait`. An errant transaction, an unparsable set or an unfenced source fails immediately. A server
+/// that is unresponsive or does not report its identity fails after ten seconds, even if the target has caught up
+/// meanwhile. spec: PF-LAG-01, PF-LAG-02, PF-LAG-03, PF-LOS-01, PF-LOS-02, PF-PRO-03; report: B32
 #[test]
 fn what_ends_the_wait() {
     let cases: [(&str, u64, Trouble, Reason, Seconds); 14] = [
@@ -97,7 +97,7 @@ const UNREACHABLE: Fault = Fault::Unreachable;
 const HUNG: Fault = Fault::Killed { applied: false };
 const DENIED: Fault = Fault::Refuse(1227);
 
-/// The target does not say which server it is, and answers everything else.
+/// Makes the target fail the query that returns its identity, while it responds to all others.
 fn hide(world: &World, fault: Fault) {
     world.faults(TARGET, Some(Kind::Executed), 0, u32::MAX, fault);
 }
@@ -107,7 +107,7 @@ fn stop_applier(world: &World) {
     world.state().change(TARGET, stop);
 }
 
-/// A site that hangs takes the sessions that were kept warm with it: its ten seconds count from the first unanswered statement.
+/// A hung site is lost ten seconds after the first unanswered statement, even though its warm sessions hang with it.
 /// spec: PF-LOS-01, PF-LOS-02
 #[test]
 fn a_hung_site_is_lost_after_ten_seconds() {
@@ -119,7 +119,7 @@ fn a_hung_site_is_lost_after_ten_seconds() {
     }
 }
 
-/// A shorter silence, of the target or of the source, ends no wait. spec: PF-LAG-03, PF-LOS-01
+/// A shorter interruption of the target or the source does not end the wait. spec: PF-LAG-03, PF-LOS-01
 #[test]
 fn a_short_silence_is_waited_out() {
     let world = waiting(20, 1);

@@ -1,4 +1,5 @@
-//! The command slot: the newest command is carried out once, an older one stops, and only what no process can have begun is first-hand.
+//! The command slot: the newest command runs once, older ones are canceled, and a command is first-hand only if no
+//! process can have started it.
 
 use bloodraven_controllers::common::command_slot::{CommandSlot, Decision};
 use bloodraven_controllers::{CancelFlag, GivenCommand};
@@ -7,7 +8,7 @@ use bloodraven_sim::setting::run_id;
 use bloodraven_types::fact::{Lagging, StepFailed};
 use bloodraven_types::{Command, Fact, Phase, Reason, RunRef};
 
-/// A state of a run and what its record asks for.
+/// A run in `Fencing` and its command.
 fn fencing() -> (RunRef, Command) {
     let world = Setting::new(1).build();
     world.bring_to(Phase::Fencing);
@@ -28,7 +29,7 @@ fn started(take: Decision) -> (GivenCommand<Command>, CancelFlag) {
     }
 }
 
-/// A command is first-hand only in a process that watched its run before, for a copy that is no repetition.
+/// A command is first-hand only if the process was already watching its run and the copy is not a redelivery.
 /// spec: PF-FEN-05
 #[test]
 fn only_a_watched_runs_first_copy_is_first_hand() {
@@ -41,15 +42,15 @@ fn only_a_watched_runs_first_copy_is_first_hand() {
         let (given, _) = started(slot.command(&about, command.clone(), repeated));
         assert_eq!(given.first_hand, expected, "{watched} {repeated}");
     }
-    // A run that has ended is watched no longer.
+    // A finished run is no longer watched.
     let mut slot = CommandSlot::default();
     slot.record(&about, true);
     slot.record(&about, false);
     assert!(!started(slot.command(&about, command, false)).0.first_hand);
 }
 
-/// A second copy is not carried out beside the first one; once that was refused, another copy is carried out, and it is not
-/// first-hand in a process that has taken the command before. report: B50
+/// A second copy does not run concurrently with the first; after the first was refused, another copy runs, but not as
+/// first-hand. report: B50
 #[test]
 fn a_copy_is_not_carried_out_twice_at_a_time() {
     let (about, command) = fencing();
@@ -61,8 +62,8 @@ fn a_copy_is_not_carried_out_twice_at_a_time() {
     assert!(!started(slot.command(&about, command, false)).0.first_hand);
 }
 
-/// What came of a command that changes a role is told again to a copy of it, not tried again: the record may be about to
-/// conclude from what was told first. A command that only looks is carried out anew. spec: PF-PRO-04; report: B26
+/// A copy of a role-changing command gets the earlier result instead of a retry, because the record may be about to act
+/// on that result; a read-only command runs again. spec: PF-PRO-04; report: B26
 #[test]
 fn what_was_told_is_told_again() {
     let (about, command) = fencing();
@@ -89,8 +90,8 @@ fn what_was_told_is_told_again() {
     started(slot.command(&about, command, true));
 }
 
-/// A command that the record has left behind is not begun, and the one that is carried out stops once the record moves on, by a record
-/// or by a command of a later state. report: B30
+/// A stale command is not started, and a running one is canceled when a newer record or command arrives or the run
+/// ends. report: B30
 #[test]
 fn the_record_leaves_commands_behind() {
     let (about, command) = fencing();
@@ -111,7 +112,7 @@ fn the_record_leaves_commands_behind() {
     assert!(cancel.is_set(), "the run has ended");
 }
 
-/// A record of the same state, or an older one that comes late, stops nothing; the record of a new run stops everything.
+/// A record of the same or an older revision cancels nothing, but a new run's record cancels the running command.
 #[test]
 fn only_news_stops_a_command() {
     let (about, command) = fencing();
@@ -130,8 +131,8 @@ fn only_news_stops_a_command() {
     slot.close();
 }
 
-/// What is still said of an ended run stops nothing of the next one, in a process that has served both and in one that has just
-/// started: neither its last record, nor a live one from before, nor a command. spec: X-ORD-01
+/// Late records and commands of a finished run do not cancel the next run's command, in a long-running or a newly
+/// started process. spec: X-ORD-01
 #[test]
 fn an_ended_runs_last_words_do_not_stop_the_next_run() {
     let (before, command) = fencing();
@@ -157,8 +158,8 @@ fn an_ended_runs_last_words_do_not_stop_the_next_run() {
     assert!(!cancel.is_set());
 }
 
-/// A command of an earlier run that comes late, to a process that has heard of the live one alone, is refused and stops nothing; one of a later
-/// run is begun, whatever the clock says that its id was made by. spec: X-ORD-01
+/// A late command of an earlier run is refused and cancels nothing, even in a process that knows only the active run; a
+/// later run's command starts regardless of the clock that generated its ID. spec: X-ORD-01
 #[test]
 fn a_late_command_of_an_earlier_run_stops_nothing() {
     let (late, command) = fencing();

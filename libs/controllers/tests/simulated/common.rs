@@ -1,4 +1,4 @@
-//! What the tests of procedures share: a run in its phase, a command of the record's own, its carrying out, and short names.
+//! Shared helpers for the procedure tests: preparing a run, executing its commands, and injecting faults.
 
 use std::ops::RangeInclusive;
 use std::pin::pin;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use bloodraven_controllers::common::step_context::Refused;
 use bloodraven_controllers::{CancelFlag, GivenCommand};
 use bloodraven_failover::Input;
-use bloodraven_failover::claim::NotLive;
+use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_ports::{ApplicationSession, BlockerKind, BlockingSession};
 use bloodraven_sim::server::{Application, Link, Server};
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, uuid_of};
@@ -16,23 +16,23 @@ use bloodraven_types::record::RunResult;
 use bloodraven_types::{Command, Fact, Group, Outcome, Phase, Reason, SiteName, SiteRole, Warning};
 use futures::future::{Either, select};
 
-/// What a test does to a world.
+/// A fault that a test injects into a world.
 pub(crate) type Trouble = fn(&World);
 
-/// What happens to a server.
+/// A change that a test makes to a server.
 pub(crate) type Change = fn(&mut Server);
 
-/// Between how many seconds something takes.
+/// An expected duration range, in seconds.
 pub(crate) type Seconds = RangeInclusive<f64>;
 
-/// A group with a site of each role, and a run that was brought to that phase.
+/// A group with a site of each role, and a run advanced to `phase`.
 pub(crate) fn run_in(phase: Phase) -> World {
     let world = Setting::new(1).with_reader().build();
     world.bring_to(phase);
     world
 }
 
-/// What the record asks for, in a process that has watched the run and has the first copy.
+/// The record's command, as received by a process that has watched the run and has the first copy.
 pub(crate) fn first_hand(world: &World) -> GivenCommand<Command> {
     let (about, command) = world.command().unwrap();
     GivenCommand {
@@ -42,7 +42,7 @@ pub(crate) fn first_hand(world: &World) -> GivenCommand<Command> {
     }
 }
 
-/// What the record asks for, in a process that knows nothing of what an earlier one may have done.
+/// The record's command, as received by a process that cannot know what its predecessor did.
 pub(crate) fn after_a_crash(world: &World) -> GivenCommand<Command> {
     GivenCommand {
         first_hand: false,
@@ -50,7 +50,7 @@ pub(crate) fn after_a_crash(world: &World) -> GivenCommand<Command> {
     }
 }
 
-/// Carries a command out in a new process.
+/// Executes a command in a new process.
 pub(crate) fn perform(world: &World, given: GivenCommand<Command>) -> Result<Fact, Refused> {
     let ctx = world.step_context();
     world
@@ -58,19 +58,19 @@ pub(crate) fn perform(world: &World, given: GivenCommand<Command>) -> Result<Fac
         .unwrap()
 }
 
-/// Carries out what the record asks for, as the first process that does.
+/// Executes the record's command as the first process to do so.
 pub(crate) fn carry_out(world: &World) -> Fact {
     perform(world, first_hand(world)).unwrap()
 }
 
-/// The same in a process that has looked at the servers before.
+/// Like `carry_out`, in a process that has probed the servers before.
 pub(crate) fn carry_out_in(world: &World, ctx: &SimContext) -> Fact {
     let cancel = CancelFlag::default();
     let performed = processes::perform(world, ctx, first_hand(world), &cancel);
     world.run(performed).unwrap().unwrap()
 }
 
-/// The same while something else happens, for as long as it takes.
+/// Like `carry_out`, while `meanwhile` runs concurrently until the command completes.
 pub(crate) fn carry_out_beside(world: &World, meanwhile: impl Future<Output = ()>) -> Fact {
     let (ctx, cancel) = (world.step_context(), CancelFlag::default());
     let performed = processes::perform(world, &ctx, first_hand(world), &cancel);
@@ -87,7 +87,7 @@ pub(crate) fn carry_out_beside(world: &World, meanwhile: impl Future<Output = ()
     world.run(first).unwrap()
 }
 
-/// The same with sessions to a site that were sound a moment ago; it hangs now.
+/// Like `carry_out`, with warm sessions to a site that has just started to hang.
 pub(crate) fn carry_out_beside_hung(world: &World, site: &'static str) -> Fact {
     let ctx = world.step_context();
     world.run(ctx.sessions.warm(&world.group())).unwrap();
@@ -95,18 +95,18 @@ pub(crate) fn carry_out_beside_hung(world: &World, site: &'static str) -> Fact {
     carry_out_in(world, &ctx)
 }
 
-/// Takes a fact into the record.
+/// Applies a fact to the record.
 pub(crate) fn take_in(world: &World, fact: Fact) -> Group {
     let run_id = world.group().run().unwrap().run_id;
     world.feed(Input::from_fact(run_id, fact).unwrap())
 }
 
-/// Carries out whatever the record asks for until it asks for nothing more, and says how the run ended.
+/// Executes the record's commands until there are none left, and returns the run's result.
 pub(crate) fn to_the_end(world: &World) -> RunResult {
     while world.command().is_some() {
         match perform(world, first_hand(world)) {
             Ok(fact) => take_in(world, fact),
-            // What comes of a step whose time is over is for the record alone to say.
+            // Only the record decides the result of a step that is past its deadline.
             Err(Refused::NotLive(NotLive::DeadlinePassed { .. })) => world.feed(Input::Tick),
             Err(refused) => panic!("{refused:?}"),
         };
@@ -114,19 +114,20 @@ pub(crate) fn to_the_end(world: &World) -> RunResult {
     world.group().run().unwrap().result.clone().unwrap()
 }
 
-/// What the run has ended with.
+/// The run's outcome and reason.
 pub(crate) fn ending(group: &Group) -> (Outcome, Option<Reason>) {
     let result = group.run().and_then(|run| run.result.clone()).unwrap();
     (result.outcome, result.reason)
 }
 
-/// A case twice: the source can be opened in the end, and it cannot.
+/// Two variants of a case: one where the source can be made writable again, and one where it cannot.
 pub(crate) fn opening_or_not<T: Clone>(case: T) -> [(T, bool); 2] {
     [(case.clone(), true), (case, false)]
 }
 
-/// The run goes back for that reason. Once every site answers again it ends with it and without a warning that is not true: with the source
-/// open, or left fenced where it cannot be opened or another site takes writes.
+/// Asserts that `fact` rolls the run back for `reason`. Once every site responds again, the run must end with that
+/// reason and no false warning: with the source writable, or left fenced if it cannot be unfenced or another site is
+/// writable.
 pub(crate) fn assert_goes_back(world: &World, fact: Fact, reason: Reason, opens: bool) {
     let run = take_in(world, fact).run().unwrap().clone();
     assert_eq!((run.phase, run.rollback.unwrap().reason), (Phase::RollingBack, reason));
@@ -138,7 +139,7 @@ pub(crate) fn assert_goes_back(world: &World, fact: Fact, reason: Reason, opens:
         world.state().change(SOURCE, Server::fence);
         world.faults(SOURCE, Some(Kind::OpenForWrites), 0, u32::MAX, Fault::Refuse(1205));
     } else if matches!(reason, Reason::AuthorityChanged | Reason::SourceUnfenced) {
-        // A fence that is not the run's is an administrator's to lift.
+        // Only an administrator may lift a fence that is not the run's.
         open_source(world);
     }
     let result = to_the_end(world);
@@ -156,32 +157,32 @@ pub(crate) fn assert_goes_back(world: &World, fact: Fact, reason: Reason, opens:
     assert!(result.warnings.iter().all(|one| possible.contains(one)), "{result:?}");
 }
 
-/// Before that statement at that site.
+/// The fault point before a statement of `kind` at `site`.
 pub(crate) fn before(site: &str, kind: Kind) -> FaultPoint {
     FaultPoint::Before(SiteName::new(site), kind)
 }
 
-/// After that statement at that site.
+/// The fault point after a statement of `kind` at `site`.
 pub(crate) fn after(site: &str, kind: Kind) -> FaultPoint {
     FaultPoint::After(SiteName::new(site), kind)
 }
 
-/// The server of a site is silent from now on.
+/// Makes a site's server unresponsive.
 pub(crate) fn silence(world: &World, site: &'static str) {
     world.state().change(site, silent);
 }
 
-/// It takes connections and answers nothing.
+/// Makes the server accept connections but never respond.
 pub(crate) fn silent(server: &mut Server) {
     server.link = Link::Silent;
 }
 
-/// It answers again.
+/// Makes the server respond again.
 pub(crate) fn up(server: &mut Server) {
     server.link = Link::Up;
 }
 
-/// An earlier process has opened the target.
+/// Makes the target writable, as an earlier process would have.
 pub(crate) fn opened_before(world: &World) {
     world.state().change(TARGET, |server| {
         server.channels.clear();
@@ -189,27 +190,27 @@ pub(crate) fn opened_before(world: &World) {
     });
 }
 
-/// The source takes writes again.
+/// Makes the source writable again.
 pub(crate) fn open_source(world: &World) {
     world.state().change(SOURCE, Server::open);
 }
 
-/// Another server is in the place of the source.
+/// Replaces the source with another server.
 pub(crate) fn replace_source(world: &World) {
     world.state().change(SOURCE, |server| server.replace(uuid_of("new")));
 }
 
-/// Another server is in the place of the target.
+/// Replaces the target with another server.
 pub(crate) fn replace_target(world: &World) {
     world.state().change(TARGET, |server| server.replace(uuid_of("new")));
 }
 
-/// The target has a transaction that the source has not.
+/// Commits an errant transaction on the target.
 pub(crate) fn commit_on_target(world: &World) {
     world.state().commit(TARGET);
 }
 
-/// The target's site is no candidate any more.
+/// Changes the target site's role so that it is no longer a candidate.
 pub(crate) fn demote_target(state: &mut WorldState) {
     state.edit(|group| {
         let mut sites = group.spec.sites.iter_mut();
@@ -217,18 +218,18 @@ pub(crate) fn demote_target(state: &mut WorldState) {
     });
 }
 
-/// The target answers with a set that cannot be read.
+/// Makes the target report an unparsable GTID set.
 pub(crate) fn tell_no_set(world: &World) {
     let tell = |server: &mut Server| server.told_set = Some("no set".to_owned());
     world.state().change(TARGET, tell);
 }
 
-/// The fenced set on the record cannot be read.
+/// Makes the recorded fenced set unparsable.
 pub(crate) fn record_no_set(world: &World) {
     record_fenced_set(world, "no set");
 }
 
-/// The record says that the source had this set when it was fenced.
+/// Overwrites the recorded fenced set.
 pub(crate) fn record_fenced_set(world: &World, set: &str) {
     world.state().edit(|group| {
         let fence = group.status.planned_failover.as_mut().unwrap().fence.as_mut();
@@ -236,13 +237,13 @@ pub(crate) fn record_fenced_set(world: &World, set: &str) {
     });
 }
 
-/// Another program moves the record on, so that no command of before is wanted any more.
+/// Advances the record's revision as another controller would, which makes all earlier commands stale.
 pub(crate) fn move_record_on(group: &mut Group) {
     let run = group.status.planned_failover.as_mut().unwrap();
     run.revision = run.revision.next();
 }
 
-/// A session of an application, and whether the operator may end it.
+/// An application session. `killable` says whether the operator may kill it.
 pub(crate) fn application(id: u64, killable: bool) -> Application {
     Application {
         session: ApplicationSession {
@@ -268,7 +269,7 @@ pub(crate) fn blocker() -> BlockingSession {
     }
 }
 
-/// The reason of a failed step, and whether something was sent.
+/// The reason of a failed step, and whether its statement was sent.
 pub(crate) fn failure(fact: &Fact) -> (Reason, bool) {
     match fact {
         Fact::FenceFailed(failed) | Fact::DrainFailed(failed) | Fact::CatchUpFailed(failed) => {
@@ -278,14 +279,14 @@ pub(crate) fn failure(fact: &Fact) -> (Reason, bool) {
     }
 }
 
-/// The statements of a site without the looks that a session begins with.
+/// The statements sent to a site, without the `Executed` queries that start each session.
 pub(crate) fn statements(world: &World, site: &str) -> Vec<Kind> {
     let mut kinds = world.journal().statements(site);
     kinds.retain(|kind| *kind != Kind::Executed);
     kinds
 }
 
-/// What comes of an act, and how long it takes in the world.
+/// Runs `act` and returns its result and its duration in simulated time.
 pub(crate) fn timed<T>(world: &World, act: impl FnOnce() -> T) -> (T, Duration) {
     let began = world.time.now();
     let output = act();

@@ -1,4 +1,5 @@
-//! Each procedure, ended at each of its awaits and begun again by a process that knows nothing: the same end as without.
+//! Each procedure reaches the same result when it is killed at any await point and restarted by a process with no
+//! memory.
 
 use bloodraven_controllers::CancelFlag;
 use bloodraven_failover::Input;
@@ -11,15 +12,15 @@ use bloodraven_types::{Fact, Phase, Reason};
 
 use crate::common::{after_a_crash, application, carry_out, first_hand, perform, take_in};
 
-/// More awaits than any procedure has.
+/// More await points than any procedure has.
 const AWAITS: u64 = 400;
 
-/// Ends the procedure of the phase at every await, each in a world of its own; `is_whole` is what the world has to be like after it, or
-/// after the second process that begins it again.
+/// Kills the procedure at each await point, in a new world each time, and lets a second process finish it. `is_whole`
+/// checks the final state.
 fn at_every_await(prepare: fn(u64) -> World, is_whole: fn(&World, &Fact) -> bool) {
     for polls in 0..AWAITS {
         let world = prepare(polls);
-        // Some of the sessions of the process that ends are noticed by their servers, some are not.
+        // The servers notice only some of the killed process's sessions closing.
         world.state().lingering = 500;
         let ctx = world.step_context();
         let cancel = CancelFlag::default();
@@ -49,7 +50,8 @@ fn is_fenced(world: &World, site: &str) -> bool {
     world.state().server(site).unwrap().super_read_only
 }
 
-/// The source is fenced, and nothing is done to the target. spec: PF-FEN-02, PF-FEN-05; report: B26
+/// After a crash at any point, the source ends up fenced and the target is untouched.
+/// spec: PF-FEN-02, PF-FEN-05; report: B26
 #[test]
 fn a_fence_survives_every_crash() {
     at_every_await(
@@ -61,7 +63,7 @@ fn a_fence_survives_every_crash() {
     );
 }
 
-/// No session is left. spec: PF-DRN-01
+/// After a crash at any point, the drain still leaves no session. spec: PF-DRN-01
 #[test]
 fn a_drain_survives_every_crash() {
     let busy = |seed| {
@@ -76,7 +78,7 @@ fn a_drain_survives_every_crash() {
     });
 }
 
-/// Whatever the first process got done, the second one leaves the target open, without a channel, and opened once.
+/// After a crash at any point, the target ends up writable and without a channel, and is made writable exactly once.
 /// spec: PF-PRO-06, PF-PRO-01, X-AUTH-01; report: B26, B22
 #[test]
 fn a_promotion_survives_every_crash() {
@@ -106,7 +108,7 @@ fn going_back(seed: u64) -> World {
     world
 }
 
-/// The target is fenced and replicates again. spec: PF-RBK-03, PF-RBK-07
+/// After a crash at any point, the restored target ends up fenced and replicating. spec: PF-RBK-03, PF-RBK-07
 #[test]
 fn a_restoration_survives_every_crash() {
     at_every_await(going_back, |world, fact| {
@@ -115,7 +117,7 @@ fn a_restoration_survives_every_crash() {
     });
 }
 
-/// The source takes writes, and the target does not. spec: PF-RBK-07; report: B22
+/// After a crash at any point, the source ends up writable and the target stays fenced. spec: PF-RBK-07; report: B22
 #[test]
 fn an_unfence_survives_every_crash() {
     let restored = |seed| {

@@ -1,15 +1,16 @@
-//! Deployment holds and other claimants, met by the record writer: listed when it matters, waited for, and never overlooked.
+//! How the record writer handles deployment holds and other claimants: it lists them when needed, waits for them and
+//! never overlooks one.
 
 use std::time::Duration;
 
-use bloodraven_failover::claimant::{self, Claimant};
+use bloodraven_failover::ownership::claimant::{self, Claimant};
 use bloodraven_ports::GroupStore as _;
 use bloodraven_sim::random::Random;
 use bloodraven_sim::setting::TARGET;
 use bloodraven_sim::story::deployment_hold as hold;
 use bloodraven_sim::{FaultPoint, Setting, World};
+use bloodraven_types::enums::DeferReason;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::words::DeferReason;
 use bloodraven_types::{ConfigDuration, EventReason, Group, Outcome, Phase, Reason, WaitReason};
 
 use crate::common::ending;
@@ -21,8 +22,8 @@ fn deferral(world: &World) -> Option<DeferReason> {
     run.admission.defer_reason
 }
 
-/// A request under a hold waits, a renewal extends its wait, and once the hold is lifted it succeeds without being asked
-/// again. spec: PF-ADM-07, PF-ADM-03
+/// A request waits during a hold, including its renewals, and succeeds without being repeated once the hold is lifted.
+/// spec: PF-ADM-07, PF-ADM-03
 #[test]
 fn a_held_request_succeeds_once_the_hold_is_lifted() {
     let world = Setting::new(41).build();
@@ -61,8 +62,8 @@ fn a_held_request_succeeds_once_the_hold_is_lifted() {
     assert_eq!(count(EventReason::PlannedFailoverStarted), 1);
 }
 
-/// Whenever a hold comes, at any write of the admission, the run ends without a fence, waits, or has its claim before it:
-/// no run is granted the claim under a hold that was there first. spec: PF-ADM-03, PF-ADM-07
+/// A hold that appears at any write during admission ends the run without a fence, unless the run already has the
+/// claim. spec: PF-ADM-03, PF-ADM-07
 #[test]
 fn no_claim_is_granted_under_a_hold() {
     for number in 0..4 {
@@ -84,7 +85,7 @@ fn no_claim_is_granted_under_a_hold() {
                     assert!(run.fence.is_none() && run.claim_time.is_none(), "{case}");
                     assert_eq!(group.epoch().get(), 0, "{case}");
                 }
-                // The claim was taken first: the hold is what has to give way, and its holder finds the run.
+                // The claim was taken first, so the hold must yield, and its holder sees the run.
                 (Outcome::Succeeded, None) => assert!(number >= 2, "{case}"),
                 other => panic!("{case}: {other:?}"),
             }
@@ -92,7 +93,7 @@ fn no_claim_is_granted_under_a_hold() {
     }
 }
 
-/// A run that cannot list the holds does not start: it waits, and goes on when it can. spec: PF-ADM-03
+/// A run does not start until the holds can be listed. spec: PF-ADM-03
 #[test]
 fn unknown_holds_are_no_free_way() {
     let world = Setting::new(47).build();
@@ -107,8 +108,8 @@ fn unknown_holds_are_no_free_way() {
     assert_eq!(ending(&group), (Outcome::Succeeded, None));
 }
 
-/// Another actor takes the claim while the run is on its way to it: at whichever write that happens, one of the two has
-/// it, and the run waits for the other's release. spec: PF-CLM-01, PF-ADM-12
+/// If another actor competes for the claim at any write during admission, only one of the two gets it, and the run
+/// waits for the other's release. spec: PF-CLM-01, PF-ADM-12
 #[test]
 fn another_claimant_and_a_run_never_both_hold_the_claim() {
     for number in 0..5 {
@@ -142,8 +143,8 @@ fn another_claimant_and_a_run_never_both_hold_the_claim() {
     }
 }
 
-/// A claim with a time to live stands while it is renewed and lapses when it no longer is, though nothing else happens; the
-/// run that waited for it goes on. A renewal on its way wins. spec: PF-CLM-01; report: B42
+/// A claim with a time to live lasts while it is renewed and then expires without any other activity, which lets the
+/// waiting run proceed; a renewal that races with the expiry wins. spec: PF-CLM-01; report: B42
 #[test]
 fn a_claim_that_is_not_renewed_lapses() {
     let world = Setting::new(59).build();
@@ -178,7 +179,7 @@ fn a_claim_that_is_not_renewed_lapses() {
     let world = Setting::new(61).build();
     let mut writer = world.writer();
     take(&world);
-    // The record writer has watched the claim to its end; the renewal comes while its write is on the way.
+    // The record writer has seen the claim expire, but the renewal arrives while its write is in flight.
     let late = lasting.clone();
     let now = world.wall_clock();
     world.at_later(FaultPoint::BeforeWrite, 0, move |state| {
@@ -195,7 +196,7 @@ fn a_claim_that_is_not_renewed_lapses() {
     assert_eq!(kind(&world), Some(ClaimKind::Update));
 }
 
-/// An updater that wants the claim for as long as it takes.
+/// An updater whose claim has no time to live.
 pub(crate) fn updater() -> Claimant {
     Claimant {
         kind: ClaimKind::Update,
@@ -205,9 +206,8 @@ pub(crate) fn updater() -> Claimant {
     }
 }
 
-/// Four tools pass the claim on a thousand times, with lost and late answers of the API server: the one that holds it does its
-/// work between its taking and its release, so the last work of one comes before the first work of the next, and each
-/// taking has an epoch of its own. report: B46; spec: PF-CLM-01
+/// When four tools pass the claim a thousand times, with lost and late API server responses, their work never overlaps
+/// and each acquisition has its own epoch. report: B46; spec: PF-CLM-01
 #[test]
 fn a_thousand_holders_follow_one_another() {
     let world = Setting::new(67).build();
@@ -237,7 +237,7 @@ fn a_thousand_holders_follow_one_another() {
                         .await;
                 }
                 while !released_by(world, &claimant).await {}
-                // The others are waiting for it.
+                // Give the waiting tools a chance to take the claim.
                 world.time.sleep(Duration::from_millis(30)).await;
             }
         }
@@ -256,12 +256,13 @@ fn a_thousand_holders_follow_one_another() {
     assert!(changes(&worked) >= 1_000);
 }
 
-/// How often the claim went from one tool to another.
+/// How often the claim passed from one tool to another.
 fn changes(worked: &[(u64, usize, Duration)]) -> usize {
     worked.windows(2).filter(|pair| pair[0].1 != pair[1].1).count()
 }
 
-/// One try to take the claim: the epoch once it is this claimant's. An answer that was lost is read, not guessed.
+/// Tries once to take the claim and returns its epoch on success. After a lost response, the next attempt reads the
+/// result instead of guessing it.
 async fn taken_by(world: &World, claimant: &Claimant) -> Option<u64> {
     let store = world.store();
     let group = store.get(&world.key()).await.ok()?;
@@ -270,7 +271,7 @@ async fn taken_by(world: &World, claimant: &Claimant) -> Option<u64> {
     Some(written.epoch().get())
 }
 
-/// One try to release it: whether it is this claimant's no more.
+/// Tries once to release the claim, and returns whether this claimant no longer holds it.
 async fn released_by(world: &World, claimant: &Claimant) -> bool {
     let store = world.store();
     let Ok(group) = store.get(&world.key()).await else {

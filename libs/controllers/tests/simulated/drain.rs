@@ -1,4 +1,5 @@
-//! Draining: sessions are ended until none is left or the time is over, and a failed query is no lost source.
+//! Draining: sessions are killed until none is left or the timeout expires, and a failed query does not mean a lost
+//! source.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::common::{
     perform, run_in, silence, take_in, timed, up,
 };
 
-/// A run that drains a source with these sessions, each with whether it can be ended.
+/// A run in `Draining` whose source has these sessions, each given as its ID and whether it can be killed.
 fn draining(sessions: &[(u64, bool)]) -> World {
     let world = run_in(Phase::Draining);
     world.state().change(SOURCE, |server| {
@@ -27,7 +28,7 @@ fn draining(sessions: &[(u64, bool)]) -> World {
     world
 }
 
-/// A process that has a session to each server.
+/// A process with an open session to each server.
 fn warm(world: &World) -> SimContext {
     let ctx = world.step_context();
     world.run(ctx.warm(&world.group().key)).unwrap();
@@ -41,14 +42,14 @@ fn drained(fact: &Fact) -> &Drained {
     }
 }
 
-/// Sessions are ended and the drain is over as soon as none is left, or none but those of accounts with more rights than the fencer's.
-/// What cannot be ended for now is tried at least every second until the time is over, and a query that fails on a source that answers is
-/// no lost source. Whatever is left is on the record, the fence stands, and the run goes on. spec: PF-DRN-01, PF-DRN-02
+/// The drain completes as soon as no sessions remain but those of accounts more privileged than the fencer's. Failed
+/// kills and queries on a responding source are retried at least once per second until the timeout. Any remaining
+/// sessions are recorded, the fence stays in effect, and the run continues. spec: PF-DRN-01, PF-DRN-02
 #[test]
 fn what_is_left_does_not_stop_the_run() {
     const SOON: Seconds = 0.0..=1.0;
     const LATE: Seconds = 30.0..=39.0;
-    // What the record says, how many of the sessions can be ended, what remains and how many were.
+    // Expected message, killable sessions, fault, remaining sessions, killed sessions and duration.
     type Case<'a> = (&'a str, u64, Trouble, Option<u32>, u32, Seconds);
     let cases: [Case<'_>; 4] = [
         ("", 3, |_| {}, Some(0), 3, SOON),
@@ -80,7 +81,7 @@ fn what_is_left_does_not_stop_the_run() {
     }
 }
 
-/// One session is ended, and no other can be for now.
+/// Lets the first kill succeed and fails all later ones.
 fn refuse_to_kill(world: &World) {
     world.faults(SOURCE, Some(Kind::Kill), 1, u32::MAX, Fault::Refuse(1105));
 }
@@ -106,8 +107,8 @@ fn a_client_that_always_comes_back_is_not_waited_for() {
     assert_took(took, 0.0..=0.05, "two passes");
 }
 
-/// The source is looked at while the claim is read. A look that takes longer than that is waited for and not given up, since what is given
-/// up has to be killed. spec: PF-DRN-01
+/// A source probe that outlasts the concurrent read of the claim is awaited, because an abandoned probe would have to
+/// be killed. spec: PF-DRN-01
 #[test]
 fn a_slow_look_is_not_given_up() {
     let world = draining(&[]);
@@ -118,7 +119,7 @@ fn a_slow_look_is_not_given_up() {
     assert_took(took, 1.0..=5.0, "only another look can be over before");
 }
 
-/// Idle sessions that hang cost the time of one of them, not of each, before a new one is opened. spec: PF-DRN-01
+/// Several hung idle sessions cost only one statement timeout before a new session is opened. spec: PF-DRN-01
 #[test]
 fn idle_sessions_that_hang_are_not_asked_in_turn() {
     let world = draining(&[]);
@@ -142,9 +143,8 @@ fn idle_sessions_that_hang_are_not_asked_in_turn() {
     assert!(took < STATEMENT_TIMEOUT + Duration::from_secs(1), "{took:?}");
 }
 
-/// A source that is silent for ten seconds is lost, as soon where the first look began on an idle session, while the claim was read, as
-/// where there was none. A site that was moved is not silent where it was before: its loss counts from the first look at where it is now.
-/// spec: PF-LOS-01
+/// An unresponsive source is lost after ten seconds, whether or not the first probe used an idle session; if the site's
+/// address changed, the time counts from the first probe of the new address. spec: PF-LOS-01
 #[test]
 fn a_silent_source_is_lost_after_ten_seconds() {
     let lost_after = |prepare: fn(&World) -> SimContext| {
@@ -170,8 +170,8 @@ fn a_silent_source_is_lost_after_ten_seconds() {
     assert!(moved >= STATEMENT_TIMEOUT + Duration::from_secs(10), "{moved:?}");
 }
 
-/// A source that falls silent shortly before the drain's time is over is lost ten seconds after that, not ten seconds after
-/// whatever comes next; one that answers again in time is drained as it is. spec: PF-LOS-01
+/// A source that stops responding shortly before the drain timeout is lost ten seconds after it stopped, without the
+/// timer restarting; if it responds again in time, the drain completes. spec: PF-LOS-01
 #[test]
 fn a_silence_at_the_end_of_the_drain_counts_on() {
     for (back_after, lost, seconds) in [(3600, true, 35.0..=40.0), (8, false, 33.0..=38.0)] {
@@ -190,7 +190,7 @@ fn a_silence_at_the_end_of_the_drain_counts_on() {
     }
 }
 
-/// A source without the run's fence is unfenced and not drained. spec: PF-LOS-01
+/// A source that no longer has the run's fence fails with `SourceUnfenced`, and no session is killed. spec: PF-LOS-01
 #[test]
 fn a_source_without_the_fence_is_not_drained() {
     let changes: [fn(&mut Server); 2] = [Server::open, |server| server.replace(uuid_of("new"))];

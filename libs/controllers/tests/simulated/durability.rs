@@ -1,9 +1,10 @@
-//! Status writes that keep failing, in the virtual world: when a run ends without its status, and that nothing of it is lost.
+//! Persistently failing status writes in the simulation: when a run ends without its status, and that its result is not
+//! lost.
 
 use std::time::Duration;
 
 use bloodraven_failover::Input;
-use bloodraven_failover::claim::{Claim, holder};
+use bloodraven_failover::ownership::claim::{Claim, holder};
 use bloodraven_sim::api::WriteFault;
 use bloodraven_sim::processes::STATUS_WRITER;
 use bloodraven_sim::setting::{SOURCE, TARGET, uuid_of};
@@ -16,10 +17,10 @@ use crate::common::{assert_took, before, ending};
 use crate::story::{play, wait_for, wait_for_end, wait_for_phase};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
-/// The status writer is left alone, and ended now and then.
+/// Restart intervals of the status writer: never, and periodically.
 const RESTARTS: [Option<Duration>; 2] = [None, Some(Duration::from_secs(9))];
 
-/// Tells a story with every process beside it, of which the status writer is ended now and then until that moment.
+/// Runs `story` against a full deployment, restarting the status writer at the interval `every` until `until`.
 pub(crate) fn play_restarting<T>(
     world: &World,
     every: Option<Duration>,
@@ -42,7 +43,7 @@ pub(crate) fn play_restarting<T>(
     })
 }
 
-/// Plays a run whose status can no longer be written once it has reached `phase`, for `stalled`; then it can again.
+/// Runs a failover whose status writes fail for `stalled` once it reaches `phase`.
 fn stall(phase: Phase, stalled: Duration, ended_every: Option<Duration>) -> (World, Group) {
     let world = Setting::new(30).build();
     let group = play_restarting(&world, ended_every, 100 * SECOND, async {
@@ -58,7 +59,7 @@ fn stall(phase: Phase, stalled: Duration, ended_every: Option<Duration>) -> (Wor
     (world, group)
 }
 
-/// When an annotation was written, and its value.
+/// The time and value of each write of the annotation `key`.
 pub(crate) fn written(journal: &Journal, key: &str) -> Vec<(Duration, Option<String>)> {
     let writes = journal.entries().iter().filter_map(|entry| match &entry.event {
         Event::Wrote { annotations, .. } => Some((entry.at, annotations.get(key)?.1.clone())),
@@ -67,9 +68,9 @@ pub(crate) fn written(journal: &Journal, key: &str) -> Vec<(Duration, Option<Str
     writes.collect()
 }
 
-/// From each phase on the status cannot be written: the stall counts from its first failure, the marker comes two minutes later, or ten
-/// seconds for a run that has released its claim, whichever program is restarted meanwhile; no server is touched after it, the record lands
-/// within ten seconds of the permission's return, and nothing is left of it. spec: PF-DUR-03, PF-DUR-04, PF-DUR-05, PF-DUR-07, PF-DUR-12
+/// In each phase, the marker is written two minutes after the first failed status write (ten seconds once the claim is
+/// released), even across restarts. No server changes role afterwards, and once writes are permitted again the record
+/// is written and the annotations are removed. spec: PF-DUR-03, PF-DUR-04, PF-DUR-05, PF-DUR-07, PF-DUR-12
 #[test]
 fn a_stalled_run_ends_without_its_status() {
     let fenced = (Outcome::SourceLeftFenced, Some(Reason::StatusStalled));
@@ -80,7 +81,7 @@ fn a_stalled_run_ends_without_its_status() {
         (Phase::Fencing, fenced, two_minutes.clone()),
         (Phase::Draining, fenced, two_minutes.clone()),
         (Phase::WaitingForLag, fenced, two_minutes),
-        // Its confirmation needs no status: only the bookkeeping is left.
+        // The confirmation needs no status write, so only the bookkeeping stalls.
         (Phase::Promoting, (Outcome::Succeeded, None), 9.0..=12.0),
     ];
     for (phase, expected, seconds) in cases {
@@ -120,7 +121,7 @@ fn a_stalled_run_ends_without_its_status() {
     }
 }
 
-/// When such an Event was emitted.
+/// The times at which Events with the reason `wanted` were emitted.
 pub(crate) fn emitted(journal: &Journal, wanted: EventReason) -> Vec<Duration> {
     let events = journal.entries().iter().filter_map(|entry| match &entry.event {
         Event::Emitted(reason, _) if *reason == wanted => Some(entry.at),
@@ -129,15 +130,15 @@ pub(crate) fn emitted(journal: &Journal, wanted: EventReason) -> Vec<Duration> {
     events.collect()
 }
 
-/// A fencer that has sent nothing says so, and its word counts at the end of a stall, whichever write was the last to fail: the source
-/// takes writes, and that is what the run ends with. spec: PF-DUR-04
+/// If the fencer reports that it sent nothing, a stalled run ends as `RolledBack`, whichever write failed last, because
+/// the source was never fenced. spec: PF-DUR-04
 #[test]
 fn a_stalled_run_without_a_fence_is_rolled_back() {
     for every in RESTARTS {
         let world = Setting::new(43).build();
         let group = play_restarting(&world, every, 100 * SECOND, async {
             world.state().annotate(Some(TARGET));
-            // Another server is in the place of the source from the moment on at which its fence is intended.
+            // The source is replaced by another server right after the fence intent.
             world.at(before(SOURCE, Kind::TakeAuthority), |state| {
                 state.change(SOURCE, |server| server.replace(uuid_of("new")));
                 state.api.forbids_status = Some(403);
@@ -157,7 +158,7 @@ fn a_stalled_run_without_a_fence_is_rolled_back() {
     }
 }
 
-/// Permission that comes back in time ends the stall: the first write that commits removes the annotation, and the run succeeds.
+/// If write permission returns in time, the first successful write removes the stall annotation and the run succeeds.
 /// spec: PF-DUR-03
 #[test]
 fn a_stall_that_ends_in_time_is_forgotten() {
@@ -170,8 +171,7 @@ fn a_stall_that_ends_in_time_is_forgotten() {
     assert!(written(&journal, annotation::TERMINAL).is_empty());
 }
 
-/// A write that meets another writer at all three attempts of a pass has failed; one that commits at the third has not.
-/// spec: PF-DUR-03
+/// A write counts as failed only if all three attempts of a pass conflict. spec: PF-DUR-03
 #[test]
 fn three_conflicts_in_a_pass_are_a_failure() {
     for (conflicts, fails) in [(2_u32, false), (3, true)] {
@@ -193,7 +193,8 @@ fn three_conflicts_in_a_pass_are_a_failure() {
     }
 }
 
-/// A status write on its way when the marker is written can never commit: the marker fences it. spec: PF-DUR-04, PF-DUR-02
+/// A status write that is in flight when the marker is written can never commit, because the marker fences it.
+/// spec: PF-DUR-04, PF-DUR-02
 #[test]
 fn the_marker_fences_late_status_writes() {
     let world = Setting::new(43).build();
@@ -222,8 +223,9 @@ fn the_marker_fences_late_status_writes() {
     assert_eq!(late, None, "{}", journal.text());
 }
 
-/// When not even the metadata can be written the claim stays, and an Event says so now and then; the run ends once anything can
-/// be written again. Its terminal record is tried every ten seconds then, not at every look. spec: PF-DUR-04, PF-DUR-07, PF-OBS-04
+/// If annotations cannot be written either, the run keeps its claim and emits an Event periodically. It ends once
+/// anything is writable again, and its terminal record is then retried every ten seconds, not at every poll.
+/// spec: PF-DUR-04, PF-DUR-07, PF-OBS-04
 #[test]
 fn nothing_can_be_written_at_all() {
     let world = Setting::new(44).build();
@@ -249,12 +251,12 @@ fn nothing_can_be_written_at_all() {
         world.state().api.writes() - before
     };
     let attempts = play(&world, story);
-    // The summary of the group, which the same rule refuses, is tried as often.
+    // The group's conditions are refused too, and are retried at the same rate.
     assert!((18..=22).contains(&attempts), "{attempts}");
 }
 
-/// A marker that an administrator removes by hand: no program touches a server for the run again, and its record lands all the same.
-/// spec: PF-DUR-07
+/// If an administrator removes the marker, no controller touches a server for the run again, and its record is still
+/// written. spec: PF-DUR-07
 #[test]
 fn a_removed_marker_still_gets_its_record() {
     for every in RESTARTS {

@@ -1,18 +1,18 @@
-//! Groups without a site that takes writes, and losses that are not true, with all programs at work in the virtual world.
+//! Write outages and false loss reports, simulated with all controllers running.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bloodraven_failover::claim::{self, Claim};
+use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::{Bus, LeaseStore};
 use bloodraven_sim::network::Node;
 use bloodraven_sim::server::{Link, Server};
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, run_id, uuid_of};
 use bloodraven_sim::{Event, Setting, Work, World};
 use bloodraven_types::emergency::{LeaseSight, PrimaryLost};
+use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::group::{ClaimStatus, FailoverRecord, PlannedFailoverHold, SidecarSpec};
 use bloodraven_types::reclone::GIVEN_UP;
-use bloodraven_types::words::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::{
     Epoch, EventReason, Fact, Group, LeaseState, Reason, Revision, RunId, RunRef, ServerUuid, SiteName, WriteLease,
     annotation,
@@ -22,14 +22,14 @@ use crate::common::assert_took;
 use crate::story::{play, play_repaired, wait_for};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Longer than any story here.
+/// Longer than any scenario here.
 const FOR_GOOD: Duration = Duration::from_secs(3_600);
 
 fn leased(seed: u64) -> World {
     Setting::new(seed).with_lease(SidecarSpec::default()).build()
 }
 
-/// The site that takes writes.
+/// The site that accepts writes, if any.
 fn writer(world: &World) -> Option<SiteName> {
     let state = world.state();
     let open = state.servers.values().find(|server| server.serves_writes());
@@ -50,7 +50,7 @@ fn outcome(group: &Group) -> Option<(EmergencyCause, EmergencyOutcome)> {
     Some((run.cause, run.result.as_ref()?.outcome))
 }
 
-/// The server is fenced, as by a restart, and refuses connections.
+/// Fences the server, as a restart would, and makes it refuse connections.
 fn lose(world: &World, site: &str) {
     world.state().change(site, |server| {
         server.fence();
@@ -59,7 +59,7 @@ fn lose(world: &World, site: &str) {
     });
 }
 
-/// The record says that a failover has made the source the primary a moment ago.
+/// Records a failover to the source at the current time.
 fn has_just_failed_over(world: &World) {
     let time = world.wall_clock();
     world.state().edit(|group| {
@@ -71,21 +71,22 @@ fn has_just_failed_over(world: &World) {
     });
 }
 
-/// The primary's sidecar ends and stays away, so that the guard fences a server which goes on to answer. A failover a moment before is no
-/// obstacle.
+/// Removes the primary's sidecar permanently, so that the guard fences a server that still responds. A failover is
+/// recorded just before, to show that the cooldown does not apply.
 async fn lose_sidecar(world: &World) {
     has_just_failed_over(world);
     world.state().remove_process("sidecar-iad", FOR_GOOD);
     wait_for(world, 60, |_| writer(world).is_none()).await;
 }
 
-/// The only candidate that is left is being backed up, which keeps its applier from being stopped: no program waits for its end.
+/// Loses the primary while a backup on the only other candidate blocks stopping its applier. No controller may wait for
+/// the backup.
 fn lose_primary_under_backup(world: &World) {
     world.state().begin_work(TARGET, Work::BacksUp, FOR_GOOD).unwrap();
     lose(world, SOURCE);
 }
 
-/// After a power cut every server is back read-only but one that is never promoted.
+/// Simulates a power cut, after which every server except a non-promotable one restarts read-only.
 async fn cut_power(world: &World) {
     [SOURCE, TARGET, PEER].iter().for_each(|site| lose(world, site));
     world.time.sleep(20 * SECOND).await;
@@ -99,8 +100,8 @@ async fn cut_power(world: &World) {
         .for_each(|site| world.state().change(site, restart));
 }
 
-/// A candidate takes writes again within the lease and 15 s, with everything that was committed, whatever has become of the others.
-/// spec: X-NOW-01
+/// A candidate with every committed transaction accepts writes again within the lease duration plus 15 s, whatever
+/// happened to the other sites. spec: X-NOW-01
 #[test]
 fn a_group_without_a_writer_gets_one() {
     type Loss = for<'a> fn(&'a World) -> futures::future::LocalBoxFuture<'a, ()>;
@@ -142,8 +143,8 @@ fn a_group_without_a_writer_gets_one() {
     }
 }
 
-/// The first primary of a new group is silent before it was ever opened, and an emergency begins while the write lease cannot be read. No lease
-/// was ever made that it could end: once the site answers, the emergency gives the claim back, which opening the site needs. spec: X-NOW-01
+/// If a new group's first primary is unreachable before it was ever writable, the emergency failover has no lease to
+/// revoke. Once the site responds, the run releases the claim so that the site can be made writable. spec: X-NOW-01
 #[test]
 fn an_emergency_of_a_group_that_was_never_opened_ends() {
     let world = leased(5);
@@ -189,8 +190,8 @@ fn an_emergency_of_a_group_that_was_never_opened_ends() {
     assert_eq!(world.violations(), Vec::<String>::new());
 }
 
-/// The primary of a new group is restarted before there is a write lease: the topology manager makes the lease and opens the site, whose
-/// sidecar goes on renewing it. spec: PF-HEA-02, X-NOW-01
+/// If a new group's primary restarts before a write lease exists, the topology manager creates the lease and makes the
+/// site writable, and the sidecar keeps renewing it. spec: PF-HEA-02, X-NOW-01
 #[test]
 fn a_primary_that_never_had_a_lease_is_opened_again() {
     for seed in 0..5 {
@@ -199,7 +200,7 @@ fn a_primary_that_never_had_a_lease_is_opened_again() {
         has_just_failed_over(&world);
         let held = play_repaired(&world, async {
             wait_for(&world, 15, |_| writer(&world).is_some()).await;
-            // Longer than a lease that is not renewed.
+            // Long enough for an unrenewed lease to expire.
             world.time.sleep(30 * SECOND).await;
             lease(&world).await
         });
@@ -214,8 +215,8 @@ fn a_primary_that_never_had_a_lease_is_opened_again() {
     }
 }
 
-/// Right after a failover the new primary's process hangs for good while its sidecar lives: the lease is not renewed for ever, and a site takes
-/// writes again long before the cooldown is over. spec: X-NOW-01
+/// A new primary that hangs permanently while its sidecar runs loses its lease, and writes resume long before the
+/// cooldown ends. spec: X-NOW-01
 #[test]
 fn a_primary_that_hangs_in_the_cooldown_is_replaced() {
     for seed in 0..10 {
@@ -226,15 +227,15 @@ fn a_primary_that_hangs_in_the_cooldown_is_replaced() {
             has_just_failed_over(&world);
             world.state().change(SOURCE, |server| server.frozen = true);
             world.time.sleep(SECOND).await;
-            // Two leases, the debounce, and what any emergency takes.
+            // Two lease durations, the debounce, and the time for an emergency failover.
             wait_for(&world, 45, |_| writer(&world).is_some()).await;
         });
         assert_eq!(world.violations(), Vec::<String>::new(), "seed {seed}");
     }
 }
 
-/// An XA transaction that is prepared on a former primary which still answers is named, and costs the group no more than the grace.
-/// spec: X-FEN-04, X-NOW-01
+/// A prepared XA transaction on a former primary that still responds is reported and delays the failover by no more
+/// than the grace period. spec: X-FEN-04, X-NOW-01
 #[test]
 fn a_prepared_transaction_is_named_and_not_waited_for() {
     let world = leased(5);
@@ -253,7 +254,8 @@ fn a_prepared_transaction_is_named_and_not_waited_for() {
     assert!(world.journal().position(named).is_some(), "{}", world.journal().text());
 }
 
-/// Tells a loss of a healthy group's primary, as any client of the bus could; the lease keeps its epoch and has that state then.
+/// Reports a healthy primary as lost, as any bus client could. Asserts that the lease keeps its epoch, and returns its
+/// state.
 fn told(source: Option<(&str, ServerUuid)>, epoch: impl Fn(&Group) -> Epoch) -> (World, LeaseState) {
     let world = leased(200);
     let story = async {
@@ -297,9 +299,9 @@ fn told(source: Option<(&str, ServerUuid)>, epoch: impl Fn(&Group) -> Epoch) -> 
     (world, state)
 }
 
-/// A loss is believed only once the site on the record and the holder of the lease were looked at: whichever program
-/// tells it and whichever site it names, a healthy primary keeps its lease and writes on. One from before the claim was last taken,
-/// delivered again, begins nothing at all. spec: X-SEC-03
+/// A loss report is verified against the recorded site and the lease holder, so a healthy primary keeps its lease and
+/// stays writable, whoever sends the report and whichever site it names. A redelivered report from an earlier claim
+/// epoch starts nothing. spec: X-SEC-03
 #[test]
 fn a_loss_that_is_not_true_costs_nothing() {
     for source in [None, Some(SOURCE), Some(TARGET), Some("sjc")] {
@@ -313,9 +315,9 @@ fn a_loss_that_is_not_true_costs_nothing() {
     assert_eq!(world.group().status.emergency, None);
 }
 
-/// The dead primary of a group whose automation is held is told of for as long as it is dead: under one id, in words that hardly change, so that
-/// people find one emergency and the history of runs keeps its place. Once the hold is acknowledged that emergency promotes a site, and the next
-/// loss is another one.
+/// During a hold, a dead primary is reported continuously under one ID and with nearly constant text, so users see one
+/// emergency failover and the run history is not flooded. After the acknowledgement that run promotes a site, and the
+/// next loss gets a new ID.
 #[test]
 fn a_lasting_loss_is_one_emergency() {
     let world = leased(300);
@@ -365,9 +367,9 @@ fn a_lasting_loss_is_one_emergency() {
     assert!(times > 30 && told.len() < 10, "{times} times: {told:#?}");
 }
 
-/// The primary is cut off from the controllers, the API server and the other candidate, and one replica still hears it: it counts as living until
-/// its lease has run out. That is not waited for a second time, also when the API server was silent once, or answers writes so late that the next
-/// look at the lease comes first. spec: X-LEASE-01, X-NOW-01
+/// An isolated primary that one replica still hears counts as alive until its lease expires. The failover then does not
+/// wait out the lease a second time, even if the API server was briefly unreachable or acknowledges writes only after
+/// the next lease read. spec: X-LEASE-01, X-NOW-01
 #[test]
 fn a_lease_that_has_run_out_is_not_waited_for_again() {
     for seed in 0..10 {
@@ -394,7 +396,8 @@ fn a_lease_that_has_run_out_is_not_waited_for_again() {
                 wait_for(&world, 60, |_| world.state().server(TARGET).unwrap().serves_writes()).await;
                 world.time.now() - began
             });
-            // The lease, its margin, a look and a revocation, and the time in which the lease could not be read.
+            // The lease duration, its margin, a probe and a revocation, plus the time in which the lease was
+            // unreadable.
             let bounds = match (was_silent, answers_late) {
                 (false, false) => 9.0..=15.0,
                 (false, true) => 9.0..=18.0,
@@ -406,8 +409,8 @@ fn a_lease_that_has_run_out_is_not_waited_for_again() {
     }
 }
 
-/// Followers without the group's data are known as such also once the primary is gone, and none of them is promoted before an administrator has
-/// named it. report: B14
+/// Replicas without the group's data are still recognized after the primary is lost, and are promoted only if an
+/// administrator names one. report: B14
 #[test]
 fn a_site_without_the_data_is_not_promoted_by_itself() {
     let world = leased(3);
@@ -436,7 +439,7 @@ fn a_site_without_the_data_is_not_promoted_by_itself() {
     assert_eq!(writer(&world), Some(TARGET.into()));
 }
 
-/// The primary reaches its clients and one replica, and nothing else.
+/// Partitions the primary so that it reaches only its clients and one replica.
 fn isolate_but_for_one(world: &World) {
     let site = Node::Site(SiteName::new(SOURCE));
     let sidecar = Node::Process("sidecar-iad");
@@ -454,8 +457,8 @@ fn isolate_but_for_one(world: &World) {
     }
 }
 
-/// A target that the promoter cannot reach and has not opened is given up after three seconds, so that an equal site has its turn: with writes
-/// standing still the ten seconds of a lost server are too long. spec: X-NOW-01
+/// A target that the promoter cannot reach and has not made writable is abandoned after three seconds so that an equal
+/// site can be tried, because the usual ten seconds are too long during a write outage. spec: X-NOW-01
 #[test]
 fn an_unopened_target_is_given_up_soon() {
     let world = leased(70);
@@ -479,8 +482,8 @@ fn an_unopened_target_is_given_up_soon() {
     assert_took(took, 3.0..=7.0, "until it is given up");
 }
 
-/// A lost primary that comes back while another site is being promoted sends its followers what it has in addition. No site is left with
-/// transactions that the new primary has not: one that never gets the role could not follow it. spec: PF-TOP-01, PF-TOP-04
+/// A lost primary that returns during a promotion and sends its extra transactions leaves no replica ahead of the new
+/// primary, which that replica could then not follow. spec: PF-TOP-01, PF-TOP-04
 #[test]
 fn a_primary_that_comes_back_parts_no_follower() {
     for delay in (0..100).step_by(5).map(Duration::from_millis) {
@@ -508,7 +511,7 @@ fn a_primary_that_comes_back_parts_no_follower() {
     }
 }
 
-/// A candidate whose data was given up for a copy that has not come holds nothing that counts, and holds up no promotion of another.
+/// A candidate that gave up its data for an unfinished clone does not delay the promotion of another site.
 /// spec: X-NOW-01
 #[test]
 fn a_site_without_data_holds_no_promotion_up() {

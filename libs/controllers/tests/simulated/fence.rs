@@ -1,4 +1,4 @@
-//! Fencing: the order of its statements, what it refuses to send, and how long it tries.
+//! Fencing: the order of statements, when the fence is not sent, and how long it is retried.
 
 use std::time::Duration;
 
@@ -28,8 +28,8 @@ fn fenced(fact: Fact) -> Fenced {
     }
 }
 
-/// One session: the lock, a look, the fence, the read-back with the set, and only then the peers.
-/// spec: PF-FEN-02, PF-FEN-04
+/// One session takes the role lock, probes, fences and reads back the GTID set; the peers are probed only after the
+/// fence. spec: PF-FEN-02, PF-FEN-04
 #[test]
 fn the_statements_come_in_order() {
     let world = fencing();
@@ -62,8 +62,8 @@ fn the_statements_come_in_order() {
     }
 }
 
-/// The set is the one of the read-back: what was committed before the fence had its effect is in it, and an empty set is one.
-/// spec: PF-FEN-04; report: B23
+/// The fenced set is read after the fence, so it includes everything committed before the fence took effect, and may be
+/// empty. spec: PF-FEN-04; report: B23
 #[test]
 fn the_set_is_read_after_the_fence() {
     let world = fencing();
@@ -79,8 +79,8 @@ fn the_set_is_read_after_the_fence() {
     assert_eq!(take_in(&world, fact).run().unwrap().phase, Phase::Draining);
 }
 
-/// An XA transaction that was prepared after admission had looked turns the run back by name, since no fence stops its XA COMMIT, and
-/// the source takes writes again; one that its coordinator commits within the grace is in the set. spec: X-FEN-04; report: B18, B25
+/// An XA transaction prepared after admission rolls the run back and is named, because no fence stops `XA COMMIT`; one
+/// that commits within the grace period is included in the fenced set. spec: X-FEN-04; report: B18, B25
 #[test]
 fn a_prepared_transaction_turns_the_run_back() {
     let prepare = |state: &mut WorldState| {
@@ -107,8 +107,8 @@ fn a_prepared_transaction_turns_the_run_back() {
     assert_eq!(fenced(carry_out(&world)).gtid_set, format!("{}:1-101", uuid_of(SOURCE)));
 }
 
-/// A claim that an API server took in long after the probes had passed is no evidence any more: the probes are made again, and a target that was
-/// lost meanwhile costs no outage. spec: PF-ADM-11; report: B28
+/// If the claim was recorded long after the probes passed, they are repeated before fencing, so a target lost meanwhile
+/// causes no outage. spec: PF-ADM-11; report: B28
 #[test]
 fn an_old_grant_is_looked_at_again() {
     for (seconds, is_sent) in [(2, true), (20, false)] {
@@ -132,9 +132,9 @@ fn an_old_grant_is_looked_at_again() {
     fenced(carry_out(&world));
 }
 
-/// What fails a fence, how soon, and whether it was sent: a source that turned read-only or is another server before that, whose fence is
-/// not the run's; a source that is silent for ten seconds; a statement that keeps failing, or a peer that stays silent, for thirty; and any
-/// peer that takes writes beside the fenced source. The run goes back, and no other site is touched.
+/// Each fence failure is reported in its own time, says whether the fence was sent, and rolls the run back without
+/// touching another site. A source that is already read-only or replaced, or a writable peer, fails immediately; an
+/// unresponsive source after ten seconds; a failing statement or an unresponsive peer after thirty.
 /// spec: PF-FEN-02, PF-FEN-03, PF-FEN-05, PF-LOS-01; report: B18
 #[test]
 fn what_fails_a_fence() {
@@ -163,8 +163,8 @@ fn what_fails_a_fence() {
     }
 }
 
-/// A source that ended after the claim was granted, and was started again, is read-only because servers boot so, and not because another program
-/// fenced it: the run fences it like any other, and the target is promoted. spec: PF-FEN-02, X-NOW-01
+/// A source that restarted after the grant is read-only because servers boot that way, not because another controller
+/// fenced it, so the run fences it as usual. spec: PF-FEN-02, X-NOW-01
 #[test]
 fn a_source_that_was_restarted_is_fenced_like_any_other() {
     let world = fencing();
@@ -178,8 +178,8 @@ fn a_source_that_was_restarted_is_fenced_like_any_other() {
     assert_eq!(told.source_server_uuid, uuid_of(SOURCE));
 }
 
-/// So is one that its own guard has fenced, as it does once the sidecar is gone and the lease has run out: without a lease the same fence is
-/// another authority's. spec: PF-FEN-02, X-NOW-01
+/// With a write lease, a read-only source counts as fenced by its own guard (as after losing its sidecar) and the run
+/// proceeds; without a lease, the same fence is someone else's. spec: PF-FEN-02, X-NOW-01
 #[test]
 fn a_source_that_its_guard_has_fenced_is_fenced_like_any_other() {
     for leased in [true, false] {
@@ -204,8 +204,8 @@ fn open(world: &World, site: &str) {
     world.state().change(site, Server::open);
 }
 
-/// How often the fence is sent until it is proven: again after a lock's timeout, and where `read_only` alone is left of it; not again when
-/// its answer was lost, or when the source was silent for a moment. spec: PF-FEN-03, PF-LOS-01; report: B16, B21
+/// The fence is resent after a lock timeout or if only `read_only` remains set, but not after a lost response or a
+/// brief interruption. spec: PF-FEN-03, PF-LOS-01; report: B16, B21
 #[test]
 fn a_fence_is_sent_until_it_is_proven() {
     let fence = Some(Kind::SetSuperReadOnly);
@@ -229,7 +229,7 @@ fn a_fence_is_sent_until_it_is_proven() {
     assert_eq!(world.journal().times(SOURCE, Kind::SetSuperReadOnly), 2);
 }
 
-/// A process that takes over from a crashed one finds the run's own fence and proves it, without sending it again.
+/// A process that takes over after a crash recognizes and verifies the run's own fence without resending it.
 /// spec: PF-FEN-05, PF-FEN-02; report: B26
 #[test]
 fn an_earlier_processes_fence_is_recognised() {
@@ -239,8 +239,8 @@ fn an_earlier_processes_fence_is_recognised() {
     assert!(world.journal().role_changes(SOURCE).is_empty());
 }
 
-/// A peer that is silent for a while after the fence is a warning, and a silent reader is one at once. A reader that hangs with sessions to
-/// it that were sound a moment ago adds two seconds to the outage, not the timeouts of one statement and one connection after the other.
+/// A briefly unresponsive peer or an unresponsive reader produces a warning after the fence. A reader that hangs on
+/// warm sessions adds two seconds to the outage, not a statement timeout plus a connection timeout.
 /// spec: PF-FEN-02, PF-FEN-03; report: B34
 #[test]
 fn a_silence_beside_the_fence_is_a_warning() {
@@ -262,7 +262,7 @@ fn a_silence_beside_the_fence_is_a_warning() {
     assert_took(took, 0.0..=2.5, "a hung reader");
 }
 
-/// An older authority that still holds the lock is ended with what it was about to do, and cannot come back.
+/// An older session that still holds the role lock is killed and can no longer make the source writable.
 /// spec: X-AUTH-01; report: B28
 #[test]
 fn an_older_authority_is_ended() {
@@ -282,8 +282,7 @@ fn an_older_authority_is_ended() {
     assert_eq!(world.violations(), Vec::<String>::new());
 }
 
-/// Sessions are opened before they are needed: a fence over warm ones connects to no server, and one over sessions that were
-/// cut meanwhile opens new ones instead of failing.
+/// A fence uses warm sessions without opening connections, and replaces sessions that were closed instead of failing.
 #[test]
 fn warm_sessions_are_used_and_replaced() {
     for cut in [false, true] {
@@ -294,7 +293,7 @@ fn warm_sessions_are_used_and_replaced() {
             if cut {
                 world.state().change(site, Server::disconnect);
             } else {
-                // No program could connect now; sessions that are open are served.
+                // New connections are refused, but open sessions still work.
                 world.faults(site, Some(Kind::Open), 0, u32::MAX, Fault::Refuse(1040));
             }
         }
@@ -303,8 +302,8 @@ fn warm_sessions_are_used_and_replaced() {
     }
 }
 
-/// What holds the fence up is left alone for the grace and then ended; the record names it. What the account may not end stays,
-/// and the fence fails at its deadline, by name. spec: X-FEN-01; report: B16
+/// A session that blocks the fence is killed after the grace period and recorded; if the account may not kill it, the
+/// fence fails at its deadline and names the session. spec: X-FEN-01; report: B16
 #[test]
 fn what_holds_the_fence_up_is_ended_after_its_grace() {
     let world = fencing();
@@ -325,12 +324,15 @@ fn what_holds_the_fence_up_is_ended_after_its_grace() {
     assert_took(took, 0.0..=31.0, "the deadline");
     assert_eq!(failure(&fact).0, FenceFailed);
     let told = format!("{fact:?}");
-    assert!(told.contains("not to be ended: session 77 of batch"), "{told}");
+    assert!(
+        told.contains("not killable by the controllers' account: session 77 of batch"),
+        "{told}"
+    );
     assert!(!world.state().server(SOURCE).unwrap().super_read_only);
 }
 
-/// A commit that waits for an acknowledgement is let go by switching semi-sync off, which is on again afterwards; its client is cut
-/// off first, so that it is not told that it is durable. spec: X-FEN-01; report: B19
+/// A commit that waits for an acknowledgement is released by temporarily disabling semi-sync; its client is
+/// disconnected first so that it is never told that the commit is durable. spec: X-FEN-01; report: B19
 #[test]
 fn a_commit_without_acknowledgement_is_let_go() {
     let world = fencing();
@@ -348,8 +350,8 @@ fn a_commit_without_acknowledgement_is_let_go() {
     assert!(semi_sync.enabled);
 }
 
-/// A fence that lets commits go shuts the clients out first. When the server refuses the rest of it, and the fencer dies before it has let them
-/// in again, the next one does that with its own fence: the former primary serves readers. spec: X-OFF-01
+/// A fence that releases waiting commits locks clients out first. If the server refuses the rest and the fencer dies,
+/// its successor lets the clients back in, so that the former primary can serve reads. spec: X-OFF-01
 #[test]
 fn clients_that_were_shut_out_are_let_in_again() {
     let world = Setting::new(91).build();
@@ -376,7 +378,7 @@ fn clients_that_were_shut_out_are_let_in_again() {
     assert_eq!(world.violations(), Vec::<String>::new(), "{told}");
 }
 
-/// Commits wait for an acknowledgement that no site gives.
+/// A semi-sync source whose commits wait for an acknowledgement that no site sends.
 pub(crate) const UNACKNOWLEDGED: SemiSyncSource = SemiSyncSource {
     enabled: true,
     active: true,
@@ -386,7 +388,7 @@ pub(crate) const UNACKNOWLEDGED: SemiSyncSource = SemiSyncSource {
     waiting: 0,
 };
 
-/// A session that keeps the source from being fenced, as its blockers show it.
+/// Adds a session that blocks the fence on the source.
 fn hold_up(world: &World, kind: BlockerKind, killable: bool) {
     world.state().change(SOURCE, |server| {
         let blocker = blocker();

@@ -1,4 +1,4 @@
-//! Emergency failovers beside what administrators do on replicas, with all programs at work in the virtual world.
+//! Emergency failovers during administrative work on replicas, simulated with all controllers running.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ fn holds(world: &World, site: &str, check: impl FnOnce(&Server) -> bool) -> bool
     world.state().server(site).is_some_and(|server| check(server))
 }
 
-/// Commits a transaction after `prepare`, loses the primary, and requires the target to take over with it and the peer to follow.
-/// Then `is_done` has to hold within a deadline, and stay true.
+/// Commits a transaction after `prepare`, loses the primary, and asserts that the target takes over with that
+/// transaction and the peer replicates from it. `is_done` must then become true within a deadline and stay true.
 fn fails_over(prepare: impl Fn(&World), is_done: impl Fn(&World) -> bool) {
     for seed in 0..5 {
         let world = Setting::new(seed).with_lease(SidecarSpec::default()).build();
@@ -70,7 +70,7 @@ fn a_delayed_replica_keeps_its_delay() {
     );
 }
 
-/// The errant transaction of a `FLUSH` does not keep a replica from following: the new primary gets its GTID.
+/// The errant transaction of a `FLUSH` does not block a replica, because the new primary gets its GTID.
 #[test]
 fn a_flush_on_a_replica_needs_no_reclone() {
     fails_over(

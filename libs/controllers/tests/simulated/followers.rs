@@ -1,20 +1,20 @@
-//! Convergence and publication: what is re-pointed and what is left alone, what clients are told and what of it fails.
+//! Replica convergence and publication: which replicas are repointed, and how failed DNS and label updates are handled.
 
 use std::time::Duration;
 
 use bloodraven_controllers::publisher::publish::follow_record;
-use bloodraven_controllers::topology_manager::converge::{Converged, bring_followers, converge};
-use bloodraven_failover::claim::{self, Claim};
+use bloodraven_controllers::topology_manager::converge::{Converged, converge, repoint_replicas};
+use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_sim::server::{Link, Replica, Server};
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, address, run_id, uuid_of};
 use bloodraven_sim::{Fault, Kind, Plan, Processes, Setting, World};
-use bloodraven_types::words::{ConvergenceReason, ConvergenceState};
+use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::{Epoch, EventReason, Group, Outcome, Phase, Revision, RunRef, SiteName, StepState, Warning};
 
 use crate::common::{after, before, silent};
 use crate::story::{play, play_run, until_ended, wait_for};
 
-/// A follower that replicates from the target instead of the primary.
+/// A world in which the peer replicates from the target instead of the primary.
 fn chained() -> World {
     let world = Setting::new(1).build();
     world.state().change(PEER, |server| {
@@ -23,7 +23,7 @@ fn chained() -> World {
     world
 }
 
-/// One pass over the peer, while something else happens.
+/// Runs one convergence pass for the peer, concurrently with `meanwhile`.
 fn pass_beside(world: &World, meanwhile: impl Future<Output = ()>) -> Option<Converged> {
     let (group, ctx) = (world.group(), world.step_context());
     let site = |name: &str| group.site(&SiteName::new(name)).unwrap();
@@ -47,8 +47,8 @@ fn source_of_peer(world: &World) -> (String, u16) {
 const DIVERGED: (ConvergenceState, ConvergenceReason) = (ConvergenceState::Blocked, ConvergenceReason::GTIDDiverged);
 const REPOINT: [Kind; 3] = [Kind::StopReplica, Kind::ChangeSource, Kind::StartReplica];
 
-/// A follower that has every transaction and none of the primary's tables has not the data from before GTIDs: it counts as one that needs a copy,
-/// not as converged. Where the primary has no tables either, nothing is missing. spec: PF-TOP-04; report: B14
+/// A replica with every transaction but none of the primary's tables lacks the data that predates GTIDs and needs a
+/// clone, unless the primary has no tables either. spec: PF-TOP-04; report: B14
 #[test]
 fn a_follower_without_the_data_is_not_converged() {
     let world = Setting::new(1).build();
@@ -61,7 +61,8 @@ fn a_follower_without_the_data_is_not_converged() {
     assert_eq!(verdict(&world), converged);
 }
 
-/// A follower of another server is re-pointed to the primary without losing its metadata, and converges. spec: PF-TOP-04
+/// A replica of another server is repointed to the primary without losing its replication metadata, and converges.
+/// spec: PF-TOP-04
 #[test]
 fn a_follower_is_repointed() {
     let world = chained();
@@ -80,8 +81,8 @@ fn a_follower_is_repointed() {
     assert_eq!(world.violations(), Vec::<String>::new());
 }
 
-/// Right after an emergency every follower is brought to the new primary, whatever the durability: once the lost one is back, a follower
-/// that still is at it would receive what no other site has. spec: PF-TOP-04
+/// Right after an emergency failover, every replica is repointed regardless of durability, so that a returning primary
+/// cannot send it transactions that no other site has. spec: PF-TOP-04
 #[test]
 fn an_emergency_leaves_no_follower_at_the_lost_primary() {
     let world = Setting::new(1).build();
@@ -107,11 +108,12 @@ fn an_emergency_leaves_no_follower_at_the_lost_primary() {
         epoch: Epoch::default(),
     };
     assert_eq!(source_of_peer(&world), address(SOURCE));
-    world.run(bring_followers(&world.step_context(), &about)).unwrap();
+    world.run(repoint_replicas(&world.step_context(), &about)).unwrap();
     assert_eq!(source_of_peer(&world), address(TARGET));
 }
 
-/// A follower that has half a transaction of a lost source hears of the primary first: it could not be stopped for a minute. spec: PF-TOP-04
+/// A replica with a partial transaction from a lost source first receives from the primary, because stopping it would
+/// otherwise block for a minute. spec: PF-TOP-04
 #[test]
 fn half_a_transaction_is_forgotten_first() {
     let world = chained();
@@ -124,8 +126,8 @@ fn half_a_transaction_is_forgotten_first() {
     assert_eq!(world.journal().role_changes(PEER), expected);
 }
 
-/// An error that comes back after each start is told at every pass, and the threads are started less and less often for it: each start
-/// forgets the error.
+/// A recurring replication error is reported on every pass, and the threads are restarted with backoff, because each
+/// start clears the error.
 #[test]
 fn an_error_that_comes_back_stays_visible() {
     let world = Setting::new(16).build();
@@ -149,8 +151,8 @@ fn an_error_that_comes_back_stays_visible() {
     assert!((5..10).contains(&starts), "{starts}");
 }
 
-/// A receiver that needs longer to connect than there is between two passes is not started anew at each: over a long way it would never reach
-/// the primary. spec: PF-TOP-04
+/// A receiver that takes longer than one pass to connect is not restarted on each pass, or it would never connect over
+/// a slow link. spec: PF-TOP-04
 #[test]
 fn a_slow_connection_comes_about() {
     let world = chained();
@@ -177,8 +179,8 @@ fn a_slow_connection_comes_about() {
     panic!("it does not replicate after {starts} starts");
 }
 
-/// A divergent follower is left as it was and its transactions are named, whether they were there before STOP REPLICA or came in just
-/// before it: then its threads run on. spec: PF-TOP-04
+/// A diverged replica is left as it was and its errant transactions are named; if they arrived just before
+/// `STOP REPLICA`, its threads are restarted. spec: PF-TOP-04
 #[test]
 fn a_divergent_follower_is_left_alone() {
     let world = chained();
@@ -201,8 +203,8 @@ fn a_divergent_follower_is_left_alone() {
     assert_eq!(source_of_peer(&world), address(TARGET));
 }
 
-/// A site that was silent while another one was promoted is back with what only it has received: its relay log is not thrown away for
-/// another source, the set is named, and it is applied, since a restart would cost the site that. spec: X-LAST-01
+/// A replica that missed a promotion and alone received some transactions is not repointed, which would discard its
+/// relay log. The set is reported and applied, because a restart would lose it. spec: X-LAST-01
 #[test]
 fn what_only_a_follower_has_received_is_kept() {
     let world = chained();
@@ -221,9 +223,9 @@ fn what_only_a_follower_has_received_is_kept() {
     assert!(world.state().server(PEER).unwrap().channels.iter().all(runs));
 }
 
-/// A transaction on its way never looks like a divergence: the follower is read first, then the primary. A replica is sent a transaction
-/// before its source shows it as executed: one of the primary's own that only the follower shows is waited for, and is no divergence once
-/// the primary has committed it. report: B10
+/// An in-flight transaction never counts as divergence. The replica is read before the primary, and because a replica
+/// can get a transaction before its source shows it as executed, the check waits for the primary to commit its own.
+/// report: B10
 #[test]
 fn a_transaction_on_its_way_is_no_divergence() {
     for seed in 0..50 {
@@ -250,8 +252,8 @@ fn a_transaction_on_its_way_is_no_divergence() {
     assert_eq!(converged.state, ConvergenceState::Converged);
 }
 
-/// While a run or a hold has the claim, or when the primary is another one by now, the follower is left as it is: also when
-/// the claim is taken at the last moment, under the lock. spec: PF-CLM-02, PF-CLM-04
+/// A replica is left alone while a run holds the claim, or if the primary changes, even after the role lock was taken.
+/// spec: PF-CLM-02, PF-CLM-04
 #[test]
 fn a_claim_leaves_the_followers_alone() {
     let world = chained();
@@ -267,7 +269,7 @@ fn a_claim_leaves_the_followers_alone() {
     assert!(world.journal().role_changes(PEER).is_empty());
 }
 
-/// A writable follower is not re-pointed, one that does not answer is tried again later, and a statement that fails is told.
+/// A writable replica is not repointed, an unresponsive one is retried later, and a failed statement is reported.
 /// spec: PF-TOP-04
 #[test]
 fn a_follower_that_cannot_be_repointed_says_why() {
@@ -291,7 +293,7 @@ fn a_follower_that_cannot_be_repointed_says_why() {
     );
 }
 
-/// A DNS record that cannot be changed is a warning of a run that succeeded; the reconciliation repairs it later.
+/// A failed DNS update is a warning on a successful run, and reconciliation repairs the record later.
 /// spec: PF-PUB-02; report: B62
 #[test]
 fn a_failed_record_is_a_warning() {
@@ -318,15 +320,14 @@ fn a_failed_record_is_a_warning() {
     assert_eq!(world.state().published.dns, Some(SiteName::new(TARGET)));
 }
 
-/// Points the DNS record to where clients belong by that copy of the group; an error as it is told.
+/// Points the DNS record at the primary according to `group`, and returns any error as its message.
 fn point_record(world: &World, group: &Group) -> Result<Option<SiteName>, String> {
     let (store, publication) = (world.store(), world.publication());
     let moved = world.run(follow_record(&store, &publication, group)).unwrap();
     moved.map_err(|error| error.to_string())
 }
 
-/// A publisher that stood still while a run took the group over does not point the record back to what was true before.
-/// spec: PF-CLM-02
+/// A publisher that was paused during a run does not point the DNS record back to the old primary. spec: PF-CLM-02
 #[test]
 fn an_old_decision_points_no_record() {
     let world = Setting::new(11).build();
@@ -334,12 +335,12 @@ fn an_old_decision_points_no_record() {
     world.bring_to(Phase::Publishing);
     world.state().published.dns = Some(SiteName::new(TARGET));
     let told = point_record(&world, &before).unwrap_err();
-    assert!(told.contains("the group has changed since"), "{told}");
+    assert!(told.contains("the group has changed, and"), "{told}");
     assert_eq!(world.state().published.dns, Some(SiteName::new(TARGET)));
 }
 
-/// Labels that cannot be moved do not fail a run; the reconciliation moves them once it may. A group without a record has
-/// none to fail. spec: PF-PUB-01; report: B62
+/// A failed label update does not fail the run and is repaired later by reconciliation; a group without DNS gets no DNS
+/// status. spec: PF-PUB-01; report: B62
 #[test]
 fn failed_labels_are_moved_later() {
     let world = Setting::new(10).without_dns().build();
@@ -360,8 +361,8 @@ fn failed_labels_are_moved_later() {
     assert_eq!(role(SOURCE), Some(bloodraven_ports::PodRole::Replica));
 }
 
-/// A follower is re-pointed as soon as the object names another primary, and not a poll later: a former primary that came back meanwhile
-/// would send it what the new one has never had. spec: PF-TOP-04
+/// A replica is repointed as soon as the object names a new primary, not at the next poll, so that a returning former
+/// primary cannot send it transactions that the new one lacks. spec: PF-TOP-04
 #[test]
 fn followers_are_repointed_without_waiting_for_a_poll() {
     for seed in 60..66 {

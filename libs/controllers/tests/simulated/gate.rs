@@ -1,4 +1,5 @@
-//! What keeps the target shut: the looks before its channel is taken away, the gate right before the write, and failing statements.
+//! What keeps the target read-only: the checks before its channel is removed, the pre-write gate, and failing
+//! statements.
 
 use std::time::Duration;
 
@@ -19,8 +20,8 @@ use crate::common::{
 };
 use crate::promote::{failed, promoted, reason};
 
-/// A target that is another server, or that lacks or exceeds the fenced set, is left as it is, and none is asked for a set that cannot be
-/// read. spec: PF-PRO-02, PF-PRO-06, PF-LAG-02; report: B08
+/// A target that was replaced, or lacks or exceeds the fenced set, is left unchanged, and is not even queried if the
+/// recorded set is unparsable. spec: PF-PRO-02, PF-PRO-06, PF-LAG-02; report: B08
 #[test]
 fn another_target_is_not_touched() {
     let cases: [(&str, Trouble, Reason); 5] = [
@@ -50,7 +51,8 @@ fn record_one_more(world: &World) {
     record_fenced_set(world, &format!("{}:1-101", uuid_of(SOURCE)));
 }
 
-/// A target that is no candidate any more is left as it is before STOP, and not opened at the gate. spec: PF-PRO-05; report: B61
+/// A target that is no longer a candidate is left unchanged before `STOP REPLICA`, and is not made writable at the
+/// gate. spec: PF-PRO-05; report: B61
 #[test]
 fn a_role_change_stops_the_promotion() {
     for (moment, touched) in [
@@ -69,9 +71,9 @@ fn a_role_change_stops_the_promotion() {
     }
 }
 
-/// The gate reads everything again, on the same session, once the target's channel is gone. It stays shut for one more transaction, for a
-/// channel that is back, for a source that is another server, takes writes or has a transaction past the fenced set, and for either of them
-/// that is silent for ten seconds. spec: PF-PRO-02, PF-PRO-03, PF-LOS-01, PF-LOS-02; report: B29
+/// After the target's channel is removed, the gate rereads everything on the same session. It stays closed for an extra
+/// transaction or a new channel on the target, for a source that was replaced, is writable or is past the fenced set,
+/// and if either server is unresponsive for ten seconds. spec: PF-PRO-02, PF-PRO-03, PF-LOS-01, PF-LOS-02; report: B29
 #[test]
 fn what_keeps_the_gate_shut() {
     const AT_ONCE: Seconds = 0.0..=1.0;
@@ -119,8 +121,8 @@ fn follow_by_name(server: &mut Server) {
     server.channels[0].name = "other".to_owned();
 }
 
-/// A peer of any role that takes writes keeps the gate shut and is named, and so does one that must answer and does not; a silent reader is
-/// a warning. spec: PF-PRO-02, PF-PRO-04, PF-PRO-11
+/// A writable peer of any role, or an unresponsive required peer, keeps the gate closed and is named; an unresponsive
+/// reader is only a warning. spec: PF-PRO-02, PF-PRO-04, PF-PRO-11
 #[test]
 fn a_peer_keeps_the_gate_shut() {
     let cases: [(&str, Change, Reason); 3] = [
@@ -142,7 +144,7 @@ fn a_peer_keeps_the_gate_shut() {
     assert_eq!(promoted(&carry_out(&world)).unreachable_peers, [SiteName::new(READER)]);
 }
 
-/// A source that is silent at the gate for a moment only does not keep it shut. spec: PF-PRO-03
+/// A briefly unresponsive source does not keep the gate closed. spec: PF-PRO-03
 #[test]
 fn a_short_silence_of_the_source_is_waited_out() {
     let world = run_in(Phase::Promoting);
@@ -151,8 +153,8 @@ fn a_short_silence_of_the_source_is_waited_out() {
     promoted(&carry_out(&world));
 }
 
-/// While the API server is silent right before the write, what the sites answered grows old: they are asked again, and a
-/// peer that was opened meanwhile keeps the gate shut. spec: PF-PRO-02, PF-CLM-04
+/// If the API server stalls right before the write, the stale probes are repeated, and a peer that became writable
+/// meanwhile keeps the gate closed. spec: PF-PRO-02, PF-CLM-04
 #[test]
 fn evidence_that_grew_old_is_taken_again() {
     let world = run_in(Phase::Promoting);
@@ -167,9 +169,9 @@ fn evidence_that_grew_old_is_taken_again() {
     assert_eq!(world.journal().times(TARGET, Kind::OpenForWrites), 0);
 }
 
-/// Statements that the target refuses or does not answer, again and again, have two minutes; then nothing was written, and the run goes
-/// back. A failed STOP or RESET is no possible write, for a second process neither, and one that begins after the deadline only looks.
-/// spec: PF-PRO-07
+/// Statements that keep failing or hanging on the target are retried for two minutes, and then the run rolls back with
+/// nothing written. A failed `STOP` or `RESET` never counts as a possible write, even for a second process, and a
+/// process that starts after the deadline only probes. spec: PF-PRO-07
 #[test]
 fn failing_statements_have_two_minutes() {
     let (refused, hung) = (Fault::Refuse(1205), Fault::Killed { applied: false });
@@ -192,7 +194,7 @@ fn failing_statements_have_two_minutes() {
         };
         let (fact, took) = timed(&world, || perform(&world, given).unwrap());
         assert_eq!(reason(&fact), (PromotionAborted, NothingWritten), "{case}");
-        // An attempt that hangs has begun before the time is over.
+        // A hanging attempt may start just before the deadline.
         let latest = if *fault == hung { 125.0 } else { 120.0 };
         assert_took(took, 118.0..=latest, &case);
         assert_goes_back(&world, fact, PromotionAborted, !second);

@@ -1,4 +1,4 @@
-//! The claim's probes: what they wait for, how often they say so, and what ends the wait.
+//! The probes for the claim: what they wait for, how often they report it, and what ends the wait.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ fn granted(fact: Fact) -> Granted {
     }
 }
 
-/// What the probes have said that they wait for.
+/// The waits that the probes have reported.
 fn told(world: &World) -> Vec<Waiting> {
     let journal = world.journal();
     let waits = journal.facts().into_iter().filter_map(|fact| match fact {
@@ -55,7 +55,7 @@ fn reasons(world: &World) -> Vec<WaitReason> {
     told(world).into_iter().map(|waiting| waiting.reason).collect()
 }
 
-/// Probes while something is in the way for five seconds. The grant comes once it is gone, and what was waited for is told once.
+/// Probes while an obstacle lasts for five seconds, and asserts that the wait is reported once and the grant follows.
 #[track_caller]
 fn assert_waits(world: &World, (site, hinder, heal): (&'static str, Change, Change), reason: WaitReason, detail: &str) {
     world.state().change(site, hinder);
@@ -68,7 +68,7 @@ fn assert_waits(world: &World, (site, hinder, heal): (&'static str, Change, Chan
     assert!(waits[0].detail.contains(detail), "{site}: {waits:?}");
 }
 
-/// With everything in order the first look grants, names the servers, and changes nothing anywhere. spec: PF-ADM-11
+/// In a healthy group, the first probe grants the claim, names the servers and changes nothing. spec: PF-ADM-11
 #[test]
 fn the_claim_is_granted() {
     let world = admitting();
@@ -82,8 +82,8 @@ fn the_claim_is_granted() {
     }
 }
 
-/// A source whose guard does not run is named by the grant, and so is one whose prepared transactions cannot be seen: both are no obstacle, and
-/// the run that takes the role away says them. spec: X-LEASE-03, X-FEN-04, X-PRE-01
+/// A source whose guard is not running, or whose prepared transactions cannot be read, does not block the run but is
+/// reported in the grant's Event. spec: X-LEASE-03, X-FEN-04, X-PRE-01
 #[test]
 fn what_the_source_lacks_is_said_by_the_run() {
     let world = Setting::new(1).with_lease(SidecarSpec::default()).build();
@@ -107,9 +107,9 @@ fn what_the_source_lacks_is_said_by_the_run() {
     }
 }
 
-/// Each thing in the way of the claim waits with its own reason and is named, once however long it lasts, and the grant follows as soon as
-/// it is gone. What would hold the fence up is named with its session and user; a replica that is broken, that follows another server than
-/// the source, that is too far behind or that lacks a right is never a target.
+/// Each obstacle causes a wait with its own reason, reported once, and the grant follows as soon as it is gone. A fence
+/// blocker is named with its session and user, and a replica that is broken, follows another server, lags too far or
+/// lacks a privilege is never a target.
 /// spec: PF-ADM-11, PF-ADM-12, PF-ADM-14, X-PRE-01, X-LAG-01; report: B14, B16, B19, B24, B25, B27, B28, B33, B71
 #[test]
 fn each_wait_is_told_once() {
@@ -202,8 +202,9 @@ fn follow(server: &mut Server) {
     server.channels = vec![Replica::running(address(SOURCE), Duration::ZERO)];
 }
 
-/// A silent reader does not hold the claim up; it is named, and a warning of whatever becomes of the run. Neither does what is short-lived,
-/// nor what a request leaves to the fence, which is told with the grant. spec: PF-ADM-13, X-PRE-01, X-BUSY-01; report: B24
+/// An unresponsive reader, a short-lived blocker, or a blocker that the request leaves to the fence does not delay the
+/// claim; the reader becomes a warning and the last is reported with the grant.
+/// spec: PF-ADM-13, X-PRE-01, X-BUSY-01; report: B24
 #[test]
 fn what_does_not_matter_is_no_wait() {
     let world = admitting();
@@ -231,7 +232,7 @@ fn what_does_not_matter_is_no_wait() {
     assert!(granted.remarks[0].contains("session 77 of batch"), "{granted:?}");
 }
 
-/// A wait that is on the record already is not told again by a process that takes over. spec: PF-ADM-12
+/// A process that takes over does not report a wait that is already recorded. spec: PF-ADM-12
 #[test]
 fn a_recorded_wait_is_not_told_again() {
     let world = admitting();
@@ -247,8 +248,8 @@ fn a_recorded_wait_is_not_told_again() {
     assert!(told(&world).is_empty());
 }
 
-/// The probes end with the request's deadline, and with the topology manager, which says so with its last word and grants nothing.
-/// spec: PF-ADM-04, PF-ADM-12
+/// The probes stop without a grant at the request's deadline, or when the topology manager shuts down, which it
+/// reports. spec: PF-ADM-04, PF-ADM-12
 #[test]
 fn the_probes_end_with_the_request_or_the_manager() {
     let world = admitting();
@@ -263,15 +264,15 @@ fn the_probes_end_with_the_request_or_the_manager() {
     let probes = processes::perform(&world, &ctx, first_hand(&world), &cancel);
     let ends = async {
         world.time.sleep(Duration::from_secs(5)).await;
-        cancel.set_by_the_end();
+        cancel.set_for_shutdown();
     };
     let (outcome, ()) = world.run(async { futures::join!(probes, ends) }).unwrap();
     assert!(matches!(outcome, Err(Refused::Cancelled)), "{outcome:?}");
     assert_eq!(reasons(&world), [PeerUnreadable, ManagerRetiring]);
 }
 
-/// A look that the record has left behind tells of no wait: the command that has followed it does. Two that find different things on slow
-/// servers would make one record after the other. spec: PF-ADM-12
+/// A superseded probe reports no wait, because on slow servers two probes with different findings would keep
+/// overwriting each other's record. spec: PF-ADM-12
 #[test]
 fn a_look_that_was_left_behind_tells_nothing() {
     let world = admitting();
@@ -287,7 +288,8 @@ fn a_look_that_was_left_behind_tells_nothing() {
     assert!(told(&world).is_empty());
 }
 
-/// The command that follows waits for the look that is under way, so that slow servers have one to answer, and grants then. spec: PF-ADM-12
+/// The next command waits for the probe in progress before it grants, so that slow servers handle only one probe at a
+/// time. spec: PF-ADM-12
 #[test]
 fn looks_come_one_after_the_other() {
     let world = admitting();
@@ -314,7 +316,7 @@ fn looks_come_one_after_the_other() {
     assert!(took > Duration::from_millis(1300), "{took:?}");
 }
 
-/// Servers that take long to answer are not behind for that. spec: X-LAG-01
+/// Slow server responses do not count as replication lag. spec: X-LAG-01
 #[test]
 fn slow_answers_are_no_lag() {
     let world = admitting();
@@ -331,8 +333,7 @@ fn slow_answers_are_no_lag() {
     assert!(told(&world).is_empty(), "{:?}", told(&world));
 }
 
-/// On servers whose every answer takes 0.7 seconds a planned failover is granted its claim at once, and few records are made on the way.
-/// spec: PF-ADM-12
+/// With servers that take 0.7 seconds per response, the claim is still granted, with few record writes. spec: PF-ADM-12
 #[test]
 fn slow_servers_are_no_reason_to_wait() {
     let world = Setting::new(1).with_reader().build();
@@ -355,8 +356,8 @@ fn slow_servers_are_no_reason_to_wait() {
     assert!(run.revision.get() < 10, "{run:?}");
 }
 
-/// The convergence of followers rests for a claim that is asked for, and only until then: every one of them follows the new primary soon after the
-/// run. spec: PF-TOP-04
+/// Replica convergence pauses for a requested claim only, so every replica follows the new primary soon after the run.
+/// spec: PF-TOP-04
 #[test]
 fn followers_are_brought_over_after_a_run() {
     for seed in 0..6 {
@@ -381,7 +382,8 @@ fn followers_are_brought_over_after_a_run() {
     }
 }
 
-/// A site that keeps the claim waiting may be taken out of the way by an administrator: the probes go by the group as it is. spec: PF-ADM-12
+/// The probes use the current spec, so an administrator can unblock a request by changing the blocking site's role.
+/// spec: PF-ADM-12
 #[test]
 fn the_probes_go_by_the_present_sites() {
     let world = admitting();
@@ -398,7 +400,8 @@ fn the_probes_go_by_the_present_sites() {
     assert_took(took, 5.0..=12.0, "until it is a reader");
 }
 
-/// What a topology manager that was replaced has still on its way to a site is waited for, and named. spec: PF-ADM-12
+/// The grant waits for a step that a replaced topology manager still has in flight, and reports the wait.
+/// spec: PF-ADM-12
 #[test]
 fn a_replaced_managers_step_is_waited_for() {
     let world = admitting();
@@ -419,8 +422,8 @@ fn a_replaced_managers_step_is_waited_for() {
     assert_eq!(reasons(&world), [PredecessorBusy]);
 }
 
-/// What the source has committed when the grant is made is applied before the fence, however long that takes: a statement that holds the
-/// fence up, and that the target replays for 20 seconds once it is committed, is waited for on both. spec: X-DDL-01
+/// The grant waits for a statement that blocks the fence, and then for its 20-second replay on the target, so that the
+/// replay happens before the fence. spec: X-DDL-01
 #[test]
 fn a_long_transaction_is_applied_before_the_fence() {
     let world = admitting();
@@ -440,8 +443,8 @@ fn a_long_transaction_is_applied_before_the_fence() {
     assert_eq!(reasons(&world), [FenceWouldBlock, TargetLagging]);
 }
 
-/// A target that follows steadily, but further behind than `maxLagAtFence` allows, is waited for: writes would stand still for as long.
-/// spec: X-LAG-01
+/// The grant waits for a target that steadily lags by more than `maxLagAtFence`, because the write outage would last as
+/// long as the lag. spec: X-LAG-01
 #[test]
 fn a_target_beyond_the_limit_is_waited_for() {
     let world = admitting();
@@ -462,13 +465,13 @@ fn a_target_beyond_the_limit_is_waited_for() {
     assert_eq!(reasons(&world), [TargetLagging]);
 }
 
-/// Statements that are shorter than the fence's grace keep no request waiting, and a session is waited for once: a source on which some
-/// statement has always run for long gets its turn. spec: X-BUSY-01
+/// Each blocking session is waited for only once, so a source that always has some long statement running still gets
+/// its grant. spec: X-BUSY-01
 #[test]
 fn a_busy_source_gets_its_turn() {
     let world = admitting();
     let busy = async {
-        // Three sessions, each with one long statement after the other: every look finds one of them at it.
+        // Three sessions run long statements back to back, so every probe finds at least one.
         for second in 0_u64.. {
             let blockers = (0..3).filter_map(|session| {
                 let seconds = (second + session) % 3;
@@ -489,12 +492,13 @@ fn a_busy_source_gets_its_turn() {
     assert_eq!(told(&world).len(), 1, "{:?}", told(&world));
 }
 
-/// A program whose clock is another one would take each deadline for one that has passed: the run waits, and both are named.
+/// A request waits while a controller's clock is skewed, which would make it misjudge deadlines, and the controller and
+/// its offset are named.
 #[test]
 fn clocks_that_differ_are_named() {
     for (step, told_as) in [(30_000, "fencer is 30s ahead of"), (-30_000, "fencer is 30s behind")] {
         let world = Setting::new(18).with_reader().build();
-        // No clock of a world goes back behind its beginning.
+        // A simulated clock cannot be set back before the world's start.
         world.run(world.time.sleep(Duration::from_secs(60))).unwrap();
         world.bring_to(Phase::Admitting);
         world.state().step_clock(processes::FENCER, step);
@@ -508,8 +512,8 @@ fn clocks_that_differ_are_named() {
     }
 }
 
-/// A follower that would need a reclone and events that would stay disabled do not stop the run: they are on its record from
-/// the start, and the Event of the grant names them. spec: X-PRE-01; report: B74, B75
+/// A replica that would need a reclone and scheduled events that would stay disabled do not block the run, but are
+/// reported with the grant and recorded as warnings. spec: X-PRE-01; report: B74, B75
 #[test]
 fn warnings_are_told_with_the_grant() {
     let world = admitting();
@@ -537,8 +541,8 @@ fn warnings_are_told_with_the_grant() {
     assert_eq!(group.run().unwrap().fence.clone().unwrap().warnings, expected);
 }
 
-/// A target whose sidecar does not answer could not hold the write lease: a real request waits for it, and a dry run says so
-/// beforehand; where nothing is in the way, neither finds anything. spec: X-DRY-01, X-LEASE-03
+/// A dry run reports a target whose sidecar does not respond and so could not hold the write lease; without a lease, it
+/// finds no obstacle. spec: X-DRY-01, X-LEASE-03
 #[test]
 fn a_dry_run_finds_what_a_request_would_wait_for() {
     let asked = DryRunRequest::parse("pdx:id=1").unwrap();

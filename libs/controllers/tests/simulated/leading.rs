@@ -1,5 +1,5 @@
-//! The safety argument of leadership as an invariant, on the loop that ships: three replicas with clocks of different speeds, pauses,
-//! kills, orderly ends, slow and lost requests and answers, and one Lease.
+//! Checks the safety argument of leader election on the production loop: three replicas share one Lease, with clock
+//! drift, pauses, kills, graceful shutdowns, and slow or lost requests and responses.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bloodraven_controllers::common::leading::{Terms, lead};
 use bloodraven_controllers::common::time::timeout;
-use bloodraven_failover::leadership::{Candidate, request_limit};
+use bloodraven_failover::ownership::leadership::{Candidate, request_limit};
 use bloodraven_ports::{Clock, LeaderError, LeaderStore};
 use bloodraven_sim::random::Random;
 use bloodraven_sim::time::VirtualTime;
@@ -20,25 +20,26 @@ use futures::channel::{mpsc, oneshot};
 use futures::future::{BoxFuture, Either, pending, ready, select};
 use futures::stream::FuturesUnordered;
 
-/// How often it is looked who acts, and whether something goes wrong.
+/// The interval at which the invariant is checked and faults are injected.
 const STEP: Duration = Duration::from_millis(20);
-/// How long things go wrong, and how long it may then take until a replica leads, beside two durations of the Lease.
+/// How long faults are injected. A replica must then lead within `RECOVERY` plus two Lease durations.
 const TROUBLE: Duration = Duration::from_secs(30);
 const RECOVERY: Duration = Duration::from_secs(5);
 const WORLDS: u64 = 1_000;
-/// In how many a shortcut may hide: one of them needs a slow answer right before the leader is cut off.
+/// The most worlds to search for a mutant. One mutant shows only if a slow response comes right before the leader is
+/// cut off.
 const MOST_WORLDS: u64 = 20_000;
 
-/// A shortcut that must be found.
+/// A deliberate bug that the simulation must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mutant {
-    /// The deadline is counted from the answer.
+    /// The deadline counts from the response instead of the request.
     FromTheAnswer,
-    /// The Lease is given back while something is still being sent.
+    /// The Lease is released while work is still in flight.
     ReleaseFirst,
-    /// A process does not ask whether it still leads after a pause.
+    /// A process does not recheck its leadership after a pause.
     NeverAskAgain,
-    /// A read that shows the own name counts as a renewal.
+    /// A read that shows the replica's own name counts as a renewal.
     ReadAsProof,
 }
 
@@ -49,7 +50,7 @@ struct Deployment {
     duration: LeaseDuration,
     mutant: Option<Mutant>,
     state: Arc<Mutex<State>>,
-    /// What reaches the API server, however long its sender waits.
+    /// Requests that the API server processes even if their sender has stopped waiting.
     requests: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
 }
 
@@ -62,31 +63,31 @@ struct State {
 
 #[derive(Default)]
 struct Replica {
-    /// By how many thousandths its own clock is fast or slow.
+    /// The clock's drift, in thousandths.
     rate: i32,
     process: u64,
     paused_until: Duration,
-    /// Nothing that it asks reaches the API server before then.
+    /// The replica's requests do not reach the API server before this time.
     cut_until: Duration,
-    /// Before when it may act, by its own clock.
+    /// The replica may act until this time on its own clock.
     until: Duration,
-    /// When what it does has ended, once it was asked to stop.
+    /// The time at which the replica's work completes after a stop request.
     ends_at: Option<Duration>,
     hints: Option<mpsc::UnboundedSender<()>>,
     stop: Option<oneshot::Sender<()>>,
     kill: Option<oneshot::Sender<()>>,
 }
 
-/// One replica as its process sees the deployment: its clock, its Lease, and what it does while it leads.
+/// The deployment as one replica's process sees it: its clock, its Lease, and its work while it leads.
 #[derive(Clone)]
 struct Process {
     deployment: Deployment,
     number: usize,
-    /// The latest moment that a renewal has moved its term to.
+    /// The latest deadline that a renewal has set for the term.
     moved_to: Duration,
 }
 
-/// The life of a process. One that stood still goes on where it was, and finds everything that has come meanwhile.
+/// A process's future. After a pause, it resumes where it stopped and finds everything that arrived meanwhile.
 struct Life {
     process: Process,
     future: BoxFuture<'static, ()>,
@@ -101,7 +102,7 @@ impl Deployment {
         self.mutant == Some(mutant)
     }
 
-    /// Which replicas would send what they are about to send.
+    /// The replicas that would act as leader now.
     fn acting(&self) -> Vec<usize> {
         let now = self.time.now();
         let state = self.state();
@@ -114,7 +115,7 @@ impl Deployment {
             .collect()
     }
 
-    /// What may go wrong with a replica at this moment.
+    /// Randomly pauses, partitions, kills or stops a replica.
     fn disturb(&self, number: usize) {
         let now = self.time.now();
         if now >= TROUBLE {
@@ -141,7 +142,7 @@ impl Deployment {
         }
     }
 
-    /// Lets a replica live, process after process.
+    /// Runs a replica, restarting its process whenever it exits.
     async fn live(self, number: usize) {
         loop {
             let (killed, life) = self.begin(number);
@@ -181,7 +182,7 @@ impl Deployment {
                 let _ = stopped.await;
             };
             lead((own.clone(), own.clone()), candidate, own.clone(), (changes, stopped)).await;
-            // Only a mistaken one still does something.
+            // Only a mutant still has work in flight here.
             own.ends().await;
         };
         let future = Box::pin(future);
@@ -189,7 +190,7 @@ impl Deployment {
     }
 }
 
-/// What a clock shows at that moment of the true time.
+/// The reading of a clock with drift `rate` at the real time `now`.
 fn own_time(now: Duration, rate: i32) -> Duration {
     now * u32::try_from(1_000 + rate).unwrap() / 1_000
 }
@@ -204,7 +205,7 @@ impl Process {
         self.deployment.time.sleep_until(until).await;
     }
 
-    /// Until what it does has ended, after it was asked to stop.
+    /// Waits until the process's work has completed after a stop request.
     async fn ends(&self) {
         match self.replica(|replica| replica.ends_at) {
             Some(at) => self.deployment.time.sleep_until(at).await,
@@ -212,7 +213,8 @@ impl Process {
         }
     }
 
-    /// The answer to a request that the API server serves when it arrives, whether or not the replica still waits for it.
+    /// Sends a request and returns the response. The API server processes the request on arrival, even if the replica
+    /// has timed out.
     async fn send<T: Send + 'static>(
         &self,
         serve: impl FnOnce(&mut State) -> Result<T, LeaderError> + Send + 'static,
@@ -316,7 +318,7 @@ impl State {
         };
         self.lease = Some(lease.clone());
         for hints in self.replicas.iter().filter_map(|replica| replica.hints.as_ref()) {
-            // A replica that has ended hears nothing.
+            // A process that has exited receives no hints.
             let _ = hints.unbounded_send(());
         }
         Ok(lease)
@@ -328,7 +330,7 @@ impl Terms for Process {
 
     fn lasts(&mut self, until: Duration) {
         let counted = match self.deployment.mutant {
-            // They go on with what they do for a while.
+            // These mutants keep acting for a while.
             Some(Mutant::FromTheAnswer | Mutant::NeverAskAgain | Mutant::ReleaseFirst) if until.is_zero() => return,
             Some(Mutant::FromTheAnswer) if until <= self.moved_to => return,
             Some(Mutant::FromTheAnswer) => self.monotonic() + self.deployment.duration.get() * 9 / 10,
@@ -376,7 +378,7 @@ impl Future for Life {
     }
 }
 
-/// How often the leader changed, or what was wrong: two replicas act at a moment, or none does in the end.
+/// Returns the number of leader changes, or the violation: two replicas acted at once, or none leads at the end.
 fn play(seed: u64, mutant: Option<Mutant>) -> Result<u32, String> {
     let mut random = Random::new(seed);
     let duration = LeaseDuration::seconds([3, 5, 10][usize::try_from(random.below(3)).unwrap()]);
@@ -402,7 +404,7 @@ fn play(seed: u64, mutant: Option<Mutant>) -> Result<u32, String> {
     let server = served.for_each_concurrent(None, |request| request);
     let lives: FuturesUnordered<_> = (0..3).map(|number| deployment.clone().live(number)).collect();
     let everything = async { futures::join!(server, lives.for_each(|()| ready(()))) };
-    // The judge looks first at every moment: a process that wakes goes on with what it was about to send before it hears anything.
+    // The judge is polled first, because a resumed process sends its pending work before it receives anything.
     let story = select(Box::pin(judge(&deployment)), Box::pin(everything));
     match deployment.time.run(TROUBLE * 10, story).unwrap() {
         Either::Left((judgement, _)) => judgement,
@@ -432,8 +434,8 @@ async fn judge(deployment: &Deployment) -> Result<u32, String> {
     Ok(changes)
 }
 
-/// Two replicas never act at once, whatever is paused, killed, restarted, late or lost; and once nothing goes wrong any more one
-/// leads. The worlds are worth something: the leader changes often. report: B42, B43, B46
+/// Two replicas never act at once under any fault, and one leads once the faults stop. The leader must also change
+/// often, to show that the faults have an effect. report: B42, B43, B46
 #[test]
 fn one_acts_at_a_time() {
     let mut changes = 0;
@@ -446,7 +448,7 @@ fn one_acts_at_a_time() {
     assert!(changes > WORLDS, "{changes} changes in {WORLDS} worlds");
 }
 
-/// Each shortcut that the argument forbids is found in the same worlds. report: B42, B43, B46
+/// The same simulation detects each bug that the safety argument rules out. report: B42, B43, B46
 #[test]
 fn every_shortcut_is_found() {
     for mutant in [

@@ -1,4 +1,5 @@
-//! The procedures, the record writer and whole runs in a virtual world: no server, no sleep, the same story for the same seed.
+//! Simulation tests of the procedures, the record writer and whole runs: no real servers, no real sleeps, and the same
+//! result for the same seed.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,

@@ -1,4 +1,4 @@
-//! The claim is read again before each step: a command that the record has left behind changes no server.
+//! The claim is reread before each step, so a stale command changes no server.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use bloodraven_types::{Group, Phase, Reason, SiteName};
 use crate::common::{after, before, first_hand, move_record_on, perform, run_in};
 use crate::rollback::{from_the_gate, from_the_lag_wait};
 
-/// A command of before is not begun: no server hears of it. spec: PF-CLM-04, PF-ADM-04; report: B30
+/// A stale command is not started and sends no statement. spec: PF-CLM-04, PF-ADM-04; report: B30
 #[test]
 fn a_stale_command_is_not_begun() {
     for phase in [Phase::Admitting, Phase::Fencing, Phase::WaitingForLag] {
@@ -27,7 +27,8 @@ fn a_stale_command_is_not_begun() {
     }
 }
 
-/// The record moves on at that moment of a step; what the step has sent to that site.
+/// Applies `change` to the group at `moment`, asserts that the step is refused, and returns the role changes sent to
+/// `site`.
 fn sent_until(world: &World, moment: FaultPoint, change: fn(&mut Group), site: &str) -> Vec<Kind> {
     let case = format!("{moment:?}");
     world.at(moment, move |state| state.edit(change));
@@ -36,8 +37,8 @@ fn sent_until(world: &World, moment: FaultPoint, change: fn(&mut Group), site: &
     world.journal().role_changes(site)
 }
 
-/// A record that moves on before the fence, at whatever moment, leaves the source alone. So it does on the way back, also behind a site
-/// that is slow to answer, and there it leaves the target alone too. spec: PF-CLM-04, X-AUTH-01; report: B30
+/// If the record advances at any point before the fence, the source is untouched; during a rollback, neither the source
+/// nor the target is touched, even behind a slow site. spec: PF-CLM-04, X-AUTH-01; report: B30
 #[test]
 fn the_source_is_neither_fenced_nor_opened() {
     for moment in [before(SOURCE, Kind::TakeAuthority), after(SOURCE, Kind::TakeAuthority)] {
@@ -60,8 +61,8 @@ fn the_source_is_neither_fenced_nor_opened() {
     );
 }
 
-/// A record that moves on at any moment before the write keeps the target shut, also while a slow peer holds the gate up. So does a
-/// failover that another program recorded, a claim that was released, and a group that was made again.
+/// The target stays read-only if, at any point before the write, the record advances (even while a slow peer delays the
+/// gate), another failover is recorded, the claim is released or the group is recreated.
 /// spec: PF-CLM-04, PF-CLM-05, PF-CLM-08; report: B30
 #[test]
 fn the_target_is_not_opened() {

@@ -1,9 +1,9 @@
-//! Promotion: its statements, what a second process finds, and whether the target is the only writer then.
+//! Promotion: its statements, recovery by a second process, and whether the target ends up as the only writer.
 
 use std::time::Duration;
 
 use bloodraven_controllers::GivenCommand;
-use bloodraven_failover::history;
+use bloodraven_failover::status::history;
 use bloodraven_sim::server::{Replica, Server, Transaction};
 use bloodraven_sim::setting::{PEER, READER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::{Applied, Fault, FaultPoint, Kind, World};
@@ -41,8 +41,8 @@ pub(crate) fn reason(fact: &Fact) -> (Reason, PromotionReach) {
     (failed.reason, failed.reached)
 }
 
-/// One session: the lock, a look, STOP, RESET, a look for the gate, the write, and the look that confirms it.
-/// spec: PF-PRO-01, PF-PRO-02
+/// One session takes the role lock, probes, stops and resets replication, probes for the gate, enables writes, and
+/// probes to confirm. spec: PF-PRO-01, PF-PRO-02
 #[test]
 fn the_statements_come_in_order() {
     let world = run_in(Phase::Promoting);
@@ -69,8 +69,9 @@ fn the_statements_come_in_order() {
     assert_eq!(world.violations(), Vec::<String>::new());
 }
 
-/// A second process finds how far the first one got, from the server alone, and sends only what is left. What a target has written since
-/// it was opened is its own, also where the source has it by now. spec: PF-PRO-02, PF-PRO-06; report: B26, B27
+/// A second process determines from the server alone how far the first got, and sends only the remaining statements.
+/// Transactions that the target wrote since its promotion are not errant, even if the source has them too.
+/// spec: PF-PRO-02, PF-PRO-06; report: B26, B27
 #[test]
 fn a_second_process_goes_on_where_the_first_one_ended() {
     let cases: [(&str, Trouble, &[Kind]); 5] = [
@@ -108,9 +109,9 @@ fn write_and_follow(world: &World) {
     world.state().change(SOURCE, |server| server.apply(own, Duration::ZERO));
 }
 
-/// A target that takes writes and that the run cannot explain is held and not opened: with its channel, with transactions of other sites,
-/// or opened by an administrator between the look at it and the end of its channel, however long the promoter stood still in between.
-/// spec: PF-PRO-06, PF-PRO-09
+/// A writable target that the run cannot explain causes a hold instead of a promotion: one with a channel, with other
+/// sites' transactions, or made writable by an administrator between the probe and the channel's removal, however long
+/// the promoter was paused. spec: PF-PRO-06, PF-PRO-09
 #[test]
 fn an_unexplained_target_is_held() {
     let cases: [(&str, bool, Trouble); 4] = [
@@ -170,9 +171,9 @@ fn open_by_hand_at(world: &World, moment: FaultPoint) {
     });
 }
 
-/// A target that may have been opened is never told to be untouched, and the source stays fenced: a second process does not know what the
-/// first one sent. A target that is silent is lost after ten seconds, and one that never reads writable is given up after two minutes; a
-/// source or a peer that the gate cannot read ends the run at once.
+/// A target that may have been made writable is never reported as untouched, and the source stays fenced, because a
+/// second process cannot know what the first sent. The run ends after ten seconds for an unresponsive target, after two
+/// minutes for one that never reads as writable, and immediately for an unreadable source or peer.
 /// spec: PF-PRO-03, PF-PRO-04, PF-PRO-06, PF-PRO-08, PF-RBK-02, PF-OBS-01; report: B22
 #[test]
 fn a_possible_write_is_not_denied() {
@@ -215,7 +216,8 @@ fn lose_after_the_write(world: &World) {
     world.at(after(TARGET, Kind::OpenForWrites), |state| state.change(TARGET, silent));
 }
 
-/// As often as the target is opened an administrator shuts applications out, so that they cannot write whatever the flags say.
+/// Enables offline mode whenever the target is made writable, so that applications cannot write regardless of the
+/// read-only flags.
 fn shut_out(world: &World) {
     for opened_before in 0..1_000 {
         world.at_later(after(TARGET, Kind::OpenForWrites), opened_before, |state| {
@@ -239,8 +241,8 @@ fn lose_peer(world: &World) {
     silence(world, PEER);
 }
 
-/// A second process that finds another server in the target's place goes back while the source holds everything under its fence and no
-/// other site takes writes; it does not when that cannot be shown, or when the target that it finds open is no candidate any more.
+/// A second process that finds the target replaced rolls back only if it can prove that the source is intact and fenced
+/// and no other site is writable; it never rolls back a writable target that is no longer a candidate.
 /// spec: PF-PRO-05, PF-PRO-06, PF-PRO-10; report: B08
 #[test]
 fn a_second_process_goes_back_on_proof_alone() {
@@ -264,8 +266,8 @@ fn a_second_process_goes_back_on_proof_alone() {
     }
 }
 
-/// A write whose answer is lost is found by the next look and sent again only when it had no effect; a late one dies with
-/// its session. spec: PF-PRO-06, X-AUTH-01
+/// After a lost response, the next probe settles whether the write took effect, and it is resent only if not; a late
+/// write dies with its session. spec: PF-PRO-06, X-AUTH-01
 #[test]
 fn a_write_without_an_answer_is_settled_by_a_look() {
     for fault in [
@@ -282,8 +284,8 @@ fn a_write_without_an_answer_is_settled_by_a_look() {
     }
 }
 
-/// A promotion's statements have five seconds each, so that a server that hangs at every one of them holds a pass up for less than
-/// thirty; the write of the record after it has its time all the same. spec: PF-DUR-11
+/// Each promotion statement times out after five seconds, so a server that hangs on all of them delays a pass by less
+/// than thirty, and the record write that follows still gets its own timeout. spec: PF-DUR-11
 #[test]
 fn a_hanging_server_has_its_bounds() {
     let world = run_in(Phase::Promoting);

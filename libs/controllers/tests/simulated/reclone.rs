@@ -1,20 +1,20 @@
-//! A site's data is replaced in a virtual world: what it takes, what it leaves alone, and how it goes on after a crash.
+//! Recloning a site in the simulation: its prerequisites, what it leaves untouched, and recovery from failures.
 
 use std::time::Duration;
 
 use bloodraven_controllers::topology_manager::converge::converge;
 use bloodraven_controllers::topology_manager::repair::reclone::{Advanced, advance, begin};
-use bloodraven_failover::claim::{Claim, holder};
+use bloodraven_failover::ownership::claim::{Claim, holder};
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::{Fault, Kind, Setting, World};
 use bloodraven_types::annotation::RECLONE_SITE;
+use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, Condition, FailoverRecord, HELD_CONDITION};
-use bloodraven_types::words::ReclonePhase;
 use bloodraven_types::{EventReason, Group, Reclone, SiteName};
 
 const OWNER: &str = "topology-manager 1";
 
-/// `peer` has committed something of its own.
+/// A world in which the peer has an errant transaction and its reclone is requested.
 fn diverged(seed: u64) -> World {
     diverged_in(Setting::new(seed))
 }
@@ -42,7 +42,7 @@ fn step(world: &World) -> Option<Advanced> {
     world.run(advance(&ctx, &key, OWNER)).unwrap().ok()
 }
 
-/// Steps until the reclone has ended, with convergence in between.
+/// Advances the reclone until it ends, with convergence passes while the site rejoins.
 fn carry_out(world: &World) -> Reclone {
     for _ in 0..60 {
         step(world);
@@ -65,8 +65,8 @@ fn executed(world: &World, site: &str) -> bloodraven_gtid::GtidSet {
     world.state().server(site).unwrap().executed().clone()
 }
 
-/// The data is copied from the other follower, what was thrown away is on the record, the site follows the primary in the end, and no
-/// other site changes its role. spec: PF-TOP-03
+/// A diverged site is cloned from the other replica and follows the primary again, the discarded set is recorded, and
+/// no other site changes role. spec: PF-TOP-03
 #[test]
 fn a_diverged_site_follows_again() {
     let world = diverged(1);
@@ -86,7 +86,7 @@ fn a_diverged_site_follows_again() {
     assert_eq!(world.violations(), Vec::<String>::new());
 }
 
-/// Another program that writes the status right after the request was taken off the object does not cost the request. spec: PF-TOP-03
+/// A request is not lost if another controller writes the status right after the annotation is removed. spec: PF-TOP-03
 #[test]
 fn a_request_outlives_another_write() {
     let world = diverged(20);
@@ -107,7 +107,7 @@ fn a_request_outlives_another_write() {
     assert!(world.group().status.reclone.is_some());
 }
 
-/// A copy that is refused leaves the site fenced and marked; the next one is begun from the record. report: B42
+/// A refused clone leaves the site fenced, and is retried from the record. report: B42
 #[test]
 fn a_refused_copy_is_tried_again() {
     let world = diverged(2);
@@ -123,7 +123,7 @@ fn a_refused_copy_is_tried_again() {
     assert_eq!(world.violations(), Vec::<String>::new());
 }
 
-/// A site that an emergency promotes once it has its copy is done with its reclone. It stays open, and the next reclone may begin.
+/// If an emergency failover promotes a site after its clone, the reclone succeeds and the site stays writable.
 #[test]
 fn a_promoted_site_is_recloned_no_longer() {
     let world = diverged(4);
@@ -148,8 +148,8 @@ fn a_promoted_site_is_recloned_no_longer() {
     assert!(!world.state().server(PEER).unwrap().super_read_only);
 }
 
-/// A site that is promoted before its data was replaced is not fenced when the time for its copy is over: not while a run is opening it, not before
-/// it was seen to take writes, and not afterwards. Its reclone ends as soon as the promotion is known.
+/// A site promoted before its data was replaced is never fenced by the clone timeout, whether the promotion is in
+/// progress, unobserved or known; the reclone fails once the promotion is known.
 #[test]
 fn a_site_that_is_promoted_before_its_copy_stays_open() {
     type Case = (&'static str, fn(&mut Group), ReclonePhase);
@@ -200,8 +200,8 @@ fn a_site_that_is_promoted_before_its_copy_stays_open() {
     }
 }
 
-/// An automation hold may stand for days. A copy that takes too long ends all the same, and its site, which was shut for it, is fenced again and
-/// lets readers in.
+/// An automation hold may last for days, so an overdue clone still fails during one, and its site is fenced again and
+/// reopened to readers.
 #[test]
 fn a_hold_keeps_no_copy_alive() {
     let world = diverged_in(Setting::new(6).with_three_candidates());
@@ -217,7 +217,7 @@ fn a_hold_keeps_no_copy_alive() {
             last_transition_time: since,
         });
     });
-    // What a copy leaves whose session has ended.
+    // The state that a clone leaves behind when its session is killed.
     world.state().change(PEER, |server| {
         server.super_read_only = false;
         server.offline_mode = true;
@@ -235,7 +235,7 @@ fn a_hold_keeps_no_copy_alive() {
     );
 }
 
-/// A request for the primary is refused and told, and not one statement that changes anything is sent.
+/// A request to reclone the primary is rejected with an Event, and no role-changing statement is sent.
 #[test]
 fn the_primarys_data_is_never_replaced() {
     let world = Setting::new(3).build();

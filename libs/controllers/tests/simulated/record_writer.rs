@@ -1,4 +1,4 @@
-//! The record writer: it persists, then speaks; it settles what it does not know; it drops what is not about its record.
+//! The record writer persists before it publishes, settles ambiguous writes, and drops facts about other records.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -22,7 +22,7 @@ use crate::durability::written;
 use crate::rollback::from_the_lag_wait;
 use crate::story::{play, play_run, until_ended};
 
-/// The run succeeded, every step was carried out once, and nothing was done without its record.
+/// Asserts that the run succeeded, each step ran once, and nothing was done before it was recorded.
 fn succeeded_once(world: &World, group: &Group, case: &str) {
     let journal = world.journal();
     assert_eq!(ending(group), (Outcome::Succeeded, None), "{case}\n{}", journal.text());
@@ -44,7 +44,7 @@ fn succeeded_once(world: &World, group: &Group, case: &str) {
     }
 }
 
-/// Each command, announcement and Event comes after the write that it speaks of.
+/// Asserts that each command, announcement and Event comes after the write that it refers to.
 fn spoken_after_the_commit(journal: &Journal, case: &str) {
     let mut committed = 0;
     for entry in journal.entries() {
@@ -75,7 +75,7 @@ fn tokens(journal: &Journal) -> Vec<i128> {
     written.filter_map(|(_, token)| token?.parse().ok()).collect()
 }
 
-/// What was said of records: commands, announcements and Events.
+/// The number of commands, announcements and Events so far.
 fn said(world: &World) -> usize {
     let is_said = |event: &Event| {
         matches!(
@@ -87,7 +87,7 @@ fn said(world: &World) -> usize {
     journal.entries().iter().filter(|entry| is_said(&entry.event)).count()
 }
 
-/// The commands that were given, each with its attempt.
+/// The commands issued so far, each with its attempt number.
 fn ordered(journal: &Journal) -> Vec<(RunRef, u64, Command)> {
     let ordered = journal.entries().iter().filter_map(|entry| match &entry.event {
         Event::Commanded {
@@ -100,7 +100,7 @@ fn ordered(journal: &Journal) -> Vec<(RunRef, u64, Command)> {
     ordered.collect()
 }
 
-/// How many durable writes a run has.
+/// The number of durable writes in a run.
 fn writes_of_a_run() -> u32 {
     let world = Setting::new(1).build();
     let group = play_run(&world);
@@ -110,8 +110,7 @@ fn writes_of_a_run() -> u32 {
     writes
 }
 
-/// A write that the API server refuses is followed by silence: no command, no announcement, no Event.
-/// spec: PF-DUR-01
+/// A write that the API server refuses is followed by no command, announcement or Event. spec: PF-DUR-01
 #[test]
 fn nothing_is_said_without_a_commit() {
     let world = Setting::new(2).build();
@@ -128,7 +127,7 @@ fn nothing_is_said_without_a_commit() {
     spoken_after_the_commit(&world.journal(), "after the permission came back");
 }
 
-/// No session was left.
+/// A drain that left no session.
 fn drained() -> Fact {
     Fact::Drained(Drained {
         remaining_connections: Some(0),
@@ -148,9 +147,9 @@ fn fenced() -> Fact {
     })
 }
 
-/// Each durable write of a run, with its request lost, its reply lost, its reply 20 s late, and its commit late so that it
-/// falls before, between and after the record writer's reads and fences: no step runs twice, none without its record, and the run
-/// succeeds. spec: PF-DUR-01, PF-DUR-02; report: B60
+/// The run succeeds, with no step repeated or unrecorded, if any durable write has a lost request, a lost reply, a
+/// reply 20 s late, or a late commit before, between or after the record writer's reads and fences.
+/// spec: PF-DUR-01, PF-DUR-02; report: B60
 #[test]
 fn every_ambiguous_write_is_settled() {
     let millis = Duration::from_millis;
@@ -159,7 +158,8 @@ fn every_ambiguous_write_is_settled() {
         WriteFault::LostReply,
         WriteFault::LateReply(Duration::from_secs(20)),
     ];
-    // The record writer's second read and its fence take a few milliseconds each: the late commit is tried all along them.
+    // The record writer's second read and its fence take a few milliseconds each, so these delays cover every point in
+    // between.
     faults.extend((1..=14).map(|late| WriteFault::LateCommit(millis(late))));
     faults.extend([90, 110, 5_000].map(|late| WriteFault::LateCommit(millis(late))));
     for number in 0..writes_of_a_run() {
@@ -178,8 +178,7 @@ fn every_ambiguous_write_is_settled() {
     }
 }
 
-/// The token of the status fence always moves past the stored one, by one when the clock is behind it.
-/// spec: PF-DUR-02
+/// The status fence token always advances past the stored one, by one if the clock is behind it. spec: PF-DUR-02
 #[test]
 fn the_token_moves_past_the_stored_one() {
     let stored = i128::from(u64::MAX);
@@ -199,8 +198,8 @@ fn the_token_moves_past_the_stored_one() {
     );
 }
 
-/// Another writer gets in before every single write of a run, one after the other and all of them together: each write
-/// meets the object as it is then, and nothing of the other writer's is lost. spec: PF-DUR-01; report: B56
+/// A competing write before any or every write of a run neither breaks the run nor is overwritten.
+/// spec: PF-DUR-01; report: B56
 #[test]
 fn another_writer_on_every_write() {
     let intrude = |world: &World, number: u32| {
@@ -216,7 +215,7 @@ fn another_writer_on_every_write() {
         succeeded_once(&world, &group, &format!("another writer before write {number}"));
     }
     let world = Setting::new(6).build();
-    // Every write is tried twice then.
+    // Each write now takes two attempts.
     (0..writes).for_each(|number| intrude(&world, number * 2));
     let group = play_run(&world);
     succeeded_once(&world, &group, "another writer before every write");
@@ -231,9 +230,8 @@ fn another_writer_on_every_write() {
     assert_eq!(theirs, met);
 }
 
-/// A fact about another object of that name, another run, another taking of the claim, or a state that the record has not
-/// reached is dropped; one of an earlier state of the same run is judged by the record's phase.
-/// spec: PF-CLM-08; report: B49
+/// A fact about another object of the same name, another run, another claim epoch or a future revision is dropped; a
+/// fact from an earlier revision is evaluated against the current phase. spec: PF-CLM-08; report: B49
 #[test]
 fn facts_about_something_else_are_dropped() {
     let world = Setting::new(7).build();
@@ -257,13 +255,13 @@ fn facts_about_something_else_are_dropped() {
     assert_eq!(world.run(writer.fact(&about, fenced())).unwrap(), Handled::Done);
     let draining = world.group();
     assert_eq!(draining.run().unwrap().phase, Phase::Draining);
-    // The same fact once more, and a stray one of a later phase: neither has a place any more.
+    // The same fact is ignored when it is redelivered in the next phase.
     assert_eq!(world.run(writer.fact(&about, fenced())).unwrap(), Handled::Done);
     assert_eq!(world.group(), draining);
 }
 
-/// Every command of a finished run, replayed in order and in reverse by new processes: not one statement that changes a
-/// server, and not one write of the object. spec: PF-CLM-04; report: B52, B30
+/// Replaying every command of a finished run in new processes, in order and in reverse, sends no statement and does not
+/// change the object. spec: PF-CLM-04; report: B52, B30
 #[test]
 fn a_finished_run_cannot_be_replayed() {
     let world = Setting::new(8).build();
@@ -286,7 +284,7 @@ fn a_finished_run_cannot_be_replayed() {
     assert_eq!(entries, before.1, "not one statement of any kind");
 }
 
-/// Commands that stay unanswered are given again after the interval and not before, each time under a higher attempt.
+/// Unanswered commands are reissued no earlier than the interval, each time with a higher attempt number.
 #[test]
 fn a_reminder_has_a_higher_attempt() {
     let world = Setting::new(9).build();
@@ -313,9 +311,9 @@ fn a_reminder_has_a_higher_attempt() {
     assert_eq!(numbers[0], 1);
 }
 
-/// A status-writer takes over from another one, again and again, while a record waits: what each of them repeats has a number that
-/// none has used, and none gives a command for the first time: an earlier one may have given it. No program would hear a copy of an
-/// earlier message. spec: PF-DUR-12, PF-FEN-05
+/// Successive status writers reissue a command under unused attempt numbers, because duplicates of an earlier message
+/// would be dropped, and never as the first attempt, because a predecessor may have issued it.
+/// spec: PF-DUR-12, PF-FEN-05
 #[test]
 fn a_successors_reminders_are_no_copies() {
     let world = Setting::new(13).build();
@@ -341,8 +339,8 @@ fn a_successors_reminders_are_no_copies() {
     assert!(given.len() >= 9, "{given:?}");
 }
 
-/// What the record waits for next, and was told while its last write was under way, is asked of no program; when it comes
-/// to the record writer by itself it changes nothing any more.
+/// A fact that arrived during the previous write is used without issuing its command again, and changes nothing when it
+/// is later delivered normally.
 #[test]
 fn what_was_told_meanwhile_is_not_asked_for() {
     let world = Setting::new(12).build();
@@ -366,9 +364,8 @@ fn what_was_told_meanwhile_is_not_asked_for() {
     assert_eq!(world.group(), promoting);
 }
 
-/// A record writer whose view is older than what was written since, and that goes on hearing of old versions: it takes the object
-/// for what it was, and every write it tries from there fails on its condition. A finished run is not played again, its
-/// block is not overwritten, and not one command or Event goes out for it. report: B58
+/// A record writer with a stale view fails the precondition of every write, so it neither replays nor overwrites a
+/// finished run, and sends no command or Event. report: B58
 #[test]
 fn a_view_older_than_the_last_write_repeats_nothing() {
     let world = Setting::new(11).build();
@@ -394,10 +391,8 @@ fn a_view_older_than_the_last_write_repeats_nothing() {
     assert_eq!(said(&world), words, "{}", world.journal().text());
 }
 
-/// Whether the fence of an earlier run has healed is judged by a look at its server, whatever the status still says of it: a request
-/// beside a source that is read-only is refused and the run's block kept, one beside a source that takes writes begins, and one whose
-/// server did not answer the look waits.
-/// spec: PF-ADM-16
+/// A live probe, not the status, decides whether an earlier run's fence has healed: a read-only source rejects the
+/// request and keeps the old run, a writable one admits it, and an unresponsive one makes it wait. spec: PF-ADM-16
 #[test]
 fn a_fence_has_healed_when_its_server_says_so() {
     for (told, found, begins) in [
@@ -416,7 +411,7 @@ fn a_fence_has_healed_when_its_server_says_so() {
         world.state().annotate(Some(TARGET));
         let asked = Arc::new(Mutex::new(Vec::new()));
         let seen = Arc::clone(&asked);
-        let mut writer = world.writer().looking(Arc::new(move |site| {
+        let mut writer = world.writer().with_site_prober(Arc::new(move |site| {
             seen.lock().unwrap().push(site);
             futures::future::ready(found).boxed()
         }));
@@ -436,8 +431,8 @@ fn a_fence_has_healed_when_its_server_says_so() {
     }
 }
 
-/// The process that tells of requests sees the annotation before the record writer does: a request, and its withdrawal, are judged by the
-/// object as it is and not by the record writer's older copy of it. spec: PF-ADM-03, PF-REQ-07
+/// A request is evaluated against the current object, because admission may see the annotation before the record
+/// writer's cached copy has it. spec: PF-ADM-03, PF-REQ-07
 #[test]
 fn a_request_that_the_writer_has_not_seen_yet_is_taken_in() {
     let world = Setting::new(14).build();
@@ -461,8 +456,8 @@ fn a_request_that_the_writer_has_not_seen_yet_is_taken_in() {
     assert_eq!(phase, Some(Phase::Admitting), "{}", world.journal().text());
 }
 
-/// An API server that does not answer keeps the record writer for a pass, a write and its settling at most, and the same fact is
-/// kept once it answers again. spec: PF-DUR-11
+/// An unresponsive API server blocks the record writer for at most one pass, one write and its settlement, and the same
+/// fact is recorded once it responds again. spec: PF-DUR-11
 #[test]
 fn a_pass_ends_although_the_api_server_is_silent() {
     let world = Setting::new(15).build();

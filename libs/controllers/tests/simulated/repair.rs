@@ -1,4 +1,4 @@
-//! Repairs: a primary that was left fenced is opened again, a writer that must not be is fenced, and neither on half the evidence.
+//! Repairs: making a fenced primary writable again and fencing a forbidden writer, but only on complete evidence.
 
 use std::time::Duration;
 
@@ -6,9 +6,9 @@ use bloodraven_controllers::topology_manager::repair::{
     Blocked, SessionsEnded, fence_foreign, fence_second_writer, reassert,
 };
 use bloodraven_failover::Input;
-use bloodraven_failover::claim::{Claim, holder};
-use bloodraven_failover::claimant::{ClaimRefusal, lapse, take};
 use bloodraven_failover::lease::change;
+use bloodraven_failover::ownership::claim::{Claim, holder};
+use bloodraven_failover::ownership::claimant::{ClaimRefusal, lapse, take};
 use bloodraven_failover::repair::reassert::NotNow;
 use bloodraven_failover::repair::{KeptBy, Named, Resolution};
 use bloodraven_ports::LeaseStore as _;
@@ -29,7 +29,7 @@ use crate::deployments::updater;
 const OWNER: &str = "topology-manager 1";
 const OTHERS: [&str; 3] = [TARGET, PEER, READER];
 
-/// `iad` was promoted last, and is fenced now; every other site follows it.
+/// A world in which `iad` was promoted last and is now fenced, and every other site replicates from it.
 fn fenced() -> World {
     let world = Setting::new(1).with_reader().build();
     promoted(&world, SOURCE);
@@ -38,7 +38,7 @@ fn fenced() -> World {
 }
 
 fn promoted(world: &World, site: &str) {
-    // Long ago, so that no cooldown is in the way of a planned failover.
+    // Long ago, so that no cooldown blocks a planned failover.
     let time = Timestamp::from_unix_seconds(1_000);
     world.state().edit(|group| {
         group.status.last_failover = Some(FailoverRecord {
@@ -53,14 +53,14 @@ fn try_reassert(world: &World) -> Result<Named, Blocked> {
     reassert_as(world, OWNER, u64::MAX).unwrap()
 }
 
-/// A re-assert of a process that ends at its await of that number, when it gets that far.
+/// Runs a re-assert in a process that is killed at await point number `awaits`, if it gets that far.
 fn reassert_as(world: &World, owner: &str, awaits: u64) -> Option<Result<Named, Blocked>> {
     let (ctx, sidecars, key) = (world.step_context(), world.sidecars(), world.key());
     let repair = reassert(&ctx, &sidecars, &key, owner);
     world.run(EndedAfter::after(awaits, repair)).unwrap()
 }
 
-/// No site was opened, the claim is free again, and nothing is on the record.
+/// Asserts that no site was made writable, the claim is free, and no re-assert is recorded.
 fn nothing_happened(world: &World) {
     let openings = [SOURCE, TARGET, PEER, READER].map(|site| world.journal().times(site, Kind::OpenForWrites));
     assert_eq!(openings, [0; 4]);
@@ -68,8 +68,8 @@ fn nothing_happened(world: &World) {
     assert_eq!((holder(&group), group.status.reassert), (Claim::Free, None));
 }
 
-/// The named primary is opened on live evidence under the claim and the lock; the claim is given back with what was done, and
-/// the next one has to wait for the cooldown by that. spec: PF-HEA-02
+/// The named primary is made writable on live evidence, under the claim and the role lock, and the claim is released
+/// with a record of the re-assert, which delays the next one. spec: PF-HEA-02
 #[test]
 fn the_named_primary_is_opened() {
     let world = fenced();
@@ -92,8 +92,8 @@ fn the_named_primary_is_opened() {
     assert_eq!(world.violations(), Vec::<String>::new());
 }
 
-/// While no program can write the status, the claim is an annotation: every program sees it, no other one can take the sites beside it,
-/// and it goes with the end of the repair. One that is left behind lapses. spec: PF-HEA-01, PF-HEA-02, PF-CLM-01
+/// While the status cannot be written, the repair takes the claim through an annotation, which excludes other
+/// claimants, is removed when the repair ends, and expires if left behind. spec: PF-HEA-01, PF-HEA-02, PF-CLM-01
 #[test]
 fn a_status_that_cannot_be_written_keeps_no_primary_fenced() {
     let world = fenced();
@@ -140,8 +140,8 @@ fn a_status_that_cannot_be_written_keeps_no_primary_fenced() {
     try_reassert(&world).unwrap();
 }
 
-/// One site that does not answer or answers writable, one transaction that only another server has: nothing is opened and the
-/// record is not written to. spec: PF-HEA-02
+/// If any site is unresponsive, writable or ahead of the primary, nothing is made writable and nothing is recorded.
+/// spec: PF-HEA-02
 #[test]
 fn half_the_evidence_opens_nothing() {
     type Change = fn(&mut WorldState, &str);
@@ -178,8 +178,8 @@ fn half_the_evidence_opens_nothing() {
     }
 }
 
-/// What changes between the first look and the lock is seen by the second look: a site is opened, one falls silent, the named
-/// server is another one. The claim is given back as it was found. spec: PF-HEA-02, X-AUTH-01
+/// The second probe, under the role lock, detects a site that became writable, unreachable or ahead, or a replaced
+/// server, and the claim is released without a change. spec: PF-HEA-02, X-AUTH-01
 #[test]
 fn a_change_before_the_lock_is_seen() {
     type Change = fn(&mut WorldState);
@@ -200,12 +200,13 @@ fn a_change_before_the_lock_is_seen() {
     }
 }
 
-/// A claimant that takes the claim while the evidence is gathered has it: nothing is sent after that. spec: PF-HEA-02, PF-CLM-04
+/// If another actor takes the claim while evidence is being gathered, the repair does not make the site writable.
+/// spec: PF-HEA-02, PF-CLM-04
 #[test]
 fn a_claim_that_moved_on_is_respected() {
     for moment in [Kind::TakeAuthority, Kind::Observe] {
         let world = fenced();
-        // The first look at the source comes before the claim, the one that counts here after it.
+        // Skip the first probe of the source, which comes before the claim is taken.
         let skip = u32::from(moment == Kind::Observe);
         world.at_later(after(SOURCE, moment), skip, |state| {
             state.edit(|group| {
@@ -228,7 +229,8 @@ fn a_claim_that_moved_on_is_respected() {
     assert_eq!(world.journal().times(SOURCE, Kind::OpenForWrites), 0);
 }
 
-/// A statement that was sent and failed stays on the record as an intent, so that the cooldown counts from it. spec: PF-HEA-02
+/// A statement that was sent and failed stays recorded as an intent, so that the delay before the next re-assert counts
+/// from it. spec: PF-HEA-02
 #[test]
 fn a_failed_opening_counts() {
     let world = fenced();
@@ -240,7 +242,8 @@ fn a_failed_opening_counts() {
     assert!(!world.journal().emitted().contains(&EventReason::PrimaryReasserted));
 }
 
-/// Sessions of applications are ended with a fence, so that a pool finds out. spec: PF-TOP-06; report: B68
+/// A writable non-promotable site is fenced and its application sessions are killed, so that connection pools notice.
+/// spec: PF-TOP-06; report: B68
 #[test]
 fn a_writable_reader_is_fenced() {
     for (site, phase) in [
@@ -274,7 +277,7 @@ fn a_writable_reader_is_fenced() {
     }
 }
 
-/// A site whose role was changed at the last moment is left alone, as is one that is not there. spec: PF-TOP-06
+/// A site that became a candidate at the last moment is not fenced, nor is an unknown site. spec: PF-TOP-06
 #[test]
 fn a_promotable_site_is_no_writable_reader() {
     let world = Setting::new(10).build();
@@ -292,13 +295,14 @@ fn a_promotable_site_is_no_writable_reader() {
     assert!(foreign(&world, "nowhere").is_err());
 }
 
-/// Two Services with overlapping selectors lead to one server: the primary is not fenced under another site's name, by its address, by the
-/// write lease or as the second writer of a pair. spec: PF-TOP-02, PF-TOP-06; report: B73
+/// When Services with overlapping selectors lead to one server, the primary is not fenced under another site's name,
+/// whether it is recognized by its address, by the write lease, or as the second writer of a pair.
+/// spec: PF-TOP-02, PF-TOP-06; report: B73
 #[test]
 fn the_primary_is_not_fenced_under_another_name() {
     let one_server = |refused: Result<SessionsEnded, Blocked>| {
         let refused = refused.unwrap_err().to_string();
-        assert!(refused.contains("are one server"), "{refused}");
+        assert!(refused.contains("have the same server UUID"), "{refused}");
     };
     let overlapping = |world: &World| {
         world.state().expected_writers = 2;
@@ -322,7 +326,7 @@ fn the_primary_is_not_fenced_under_another_name() {
     let store = world.store();
     let written = world.run(store.write_lease(&world.key(), None, &content)).unwrap();
     written.unwrap();
-    // This connection ends at the other server of the two.
+    // This connection reaches the other of the two servers.
     world.state().change(SOURCE, |server| server.uuid = uuid_of(READER));
     one_server(foreign(&world, READER));
     assert!(world.journal().role_changes(READER).is_empty());
@@ -338,7 +342,7 @@ fn foreign(world: &World, site: &str) -> Result<SessionsEnded, Blocked> {
     world.run(fence_foreign(&ctx, &key, &site)).unwrap()
 }
 
-/// `iad` and `pdx` take writes, and `pdx` was promoted last.
+/// A world in which `iad` and `pdx` are both writable, and `pdx` was promoted last.
 fn split() -> World {
     let world = Setting::new(11).build();
     world.state().expected_writers = 2;
@@ -354,7 +358,7 @@ fn resolve(world: &World) -> Result<SessionsEnded, Blocked> {
     resolve_as(world, OWNER, u64::MAX).unwrap()
 }
 
-/// A fence of the second writer by a process that ends at its await of that number, when it gets that far.
+/// Fences the second writer in a process that is killed at await point number `awaits`, if it gets that far.
 fn resolve_as(world: &World, owner: &str, awaits: u64) -> Option<Result<SessionsEnded, Blocked>> {
     let (ctx, key, site) = (world.step_context(), world.key(), SiteName::new(SOURCE));
     let resolution = Resolution {
@@ -366,7 +370,8 @@ fn resolve_as(world: &World, owner: &str, awaits: u64) -> Option<Result<Sessions
     world.run(EndedAfter::after(awaits, repair)).unwrap()
 }
 
-/// The second writer is fenced under the claim and its sessions are ended; the kept one is not touched. spec: PF-TOP-02, report: B68
+/// The second writer is fenced under the claim and its sessions are killed, and the kept writer is untouched.
+/// spec: PF-TOP-02, report: B68
 #[test]
 fn the_second_writer_is_fenced() {
     let world = split();
@@ -377,8 +382,8 @@ fn the_second_writer_is_fenced() {
     assert!(world.journal().emitted().contains(&EventReason::SiteFenced));
 }
 
-/// No site is fenced when the kept one takes no writes by now or does not answer, when the record names another one by now, or
-/// when another claimant has the claim. spec: PF-TOP-02
+/// No site is fenced if the kept one is no longer writable or is unresponsive, the record now names another site, or
+/// another actor holds the claim. spec: PF-TOP-02
 #[test]
 fn the_last_writer_is_never_fenced() {
     type Change = fn(&mut WorldState);
@@ -401,9 +406,8 @@ fn the_last_writer_is_never_fenced() {
     assert!(world.journal().role_changes(SOURCE).is_empty());
 }
 
-/// A process that ends at any of its awaits leaves a group that the next one brings to the same end: the claim of the dead one
-/// keeps it out until that lapses. So a fenced primary is opened, and of two writers the kept one goes on and the other is fenced.
-/// spec: PF-HEA-02, PF-TOP-02, PF-CLM-01, PF-DUR-12
+/// If a re-assert or a split-brain repair is killed at any await point, the next process completes it once the dead
+/// process's claim has expired. spec: PF-HEA-02, PF-TOP-02, PF-CLM-01, PF-DUR-12
 #[test]
 fn a_repair_that_dies_anywhere_is_taken_up() {
     at_every_death(
@@ -421,7 +425,7 @@ fn a_repair_that_dies_anywhere_is_taken_up() {
     );
 }
 
-/// What a repair came to, by this owner; nothing when its process has ended at its await of that number.
+/// A repair run by the given owner. Returns `None` if its process was killed at the given await point.
 type Repair = fn(&World, &str, u64) -> Option<Result<(), Blocked>>;
 
 fn at_every_death(prepare: fn() -> World, repair: Repair, is_done: fn(&World) -> bool) {
@@ -449,7 +453,7 @@ fn at_every_death(prepare: fn() -> World, repair: Repair, is_done: fn(&World) ->
     panic!("a repair with more awaits than expected");
 }
 
-/// What the record writer does once a claim was not renewed for its time to live.
+/// Expires the claim, as the record writer does once it has not been renewed within its time to live.
 fn lapse_claim(group: &mut Group) {
     let claim = group.status.claim.clone().unwrap();
     assert!(claim.ttl.is_some(), "a claim of a repair ends by itself");

@@ -1,4 +1,4 @@
-//! The way back, decision by decision: the target as it was, then the source writable again, or a reason why not.
+//! The rollback, decision by decision: restore the target, then make the source writable or report why not.
 
 use bloodraven_failover::Input;
 use bloodraven_failover::planned::{CatchUpFact, FenceFact, PromotionFact};
@@ -30,14 +30,14 @@ fn step_failed(reason: Reason) -> StepFailed {
     }
 }
 
-/// A run that goes back from the lag wait: nothing was intended for the target.
+/// A run that rolls back from the lag wait, before any promotion intent.
 pub(crate) fn from_the_lag_wait(reason: Reason) -> World {
     let world = run_in(Phase::WaitingForLag);
     world.feed(Input::CatchUp(CatchUpFact::Failed(step_failed(reason))));
     world
 }
 
-/// A run that goes back from the gate: the promoter has taken the target's channel away and written nothing.
+/// A run that rolls back from the gate, after the promoter removed the target's channel but before any write.
 pub(crate) fn from_the_gate(reason: Reason) -> World {
     let world = run_in(Phase::Promoting);
     world.state().change(TARGET, |server| server.channels.clear());
@@ -50,7 +50,8 @@ pub(crate) fn from_the_gate(reason: Reason) -> World {
     world
 }
 
-/// The way back ends so, with these statements to the target, and touches neither a peer nor a source that is not to be opened.
+/// Asserts that the rollback ends with `end` and `warnings`, sends `to_target` to the target, and touches neither a
+/// peer nor a source that must stay fenced.
 #[track_caller]
 fn assert_ends(world: &World, end: (Outcome, Reason), warnings: &[Warning], to_target: &[Kind]) {
     let writable = is_open(world, SOURCE);
@@ -82,14 +83,14 @@ fn open_target(world: &World) {
     world.state().change(TARGET, Server::open);
 }
 
-/// The target is not set back, however often it is tried.
+/// Makes every attempt to fence the target fail.
 fn refuse_to_fence(world: &World) {
     world.faults(TARGET, Some(Kind::SetSuperReadOnly), 0, u32::MAX, Fault::Refuse(1205));
 }
 
-/// The source is opened, both variables, and read back. Where nothing was intended for the target nothing is done there; else the channel
-/// that the promotion took away is made again toward the verified source, and runs before the source opens. A target that diverged,
-/// read-only as it is, is no reason to leave the source fenced. spec: PF-RBK-02, PF-RBK-07, PF-RBK-09, PF-LAG-02; report: B29
+/// A rollback makes the source writable and verifies it. The target is untouched if no promotion was intended;
+/// otherwise its channel to the verified source is restored and started first. A diverged but read-only target does not
+/// keep the source fenced. spec: PF-RBK-02, PF-RBK-07, PF-RBK-09, PF-LAG-02; report: B29
 #[test]
 fn a_run_goes_back() {
     let made_again = &[Kind::ChangeSource, Kind::StartReplica];
@@ -121,7 +122,8 @@ fn only_stopped(world: &World) {
     });
 }
 
-/// Decision 1: an open target that holds transactions outside the fenced set cannot be explained. spec: PF-RBK-02
+/// Decision 1: a writable target with transactions outside the fenced set cannot be explained and causes a hold.
+/// spec: PF-RBK-02
 #[test]
 fn an_open_target_with_other_transactions_is_held() {
     let world = from_the_gate(PromotionAborted);
@@ -131,8 +133,8 @@ fn an_open_target_with_other_transactions_is_held() {
     assert!(world.group().status.planned_failover_hold.is_some());
 }
 
-/// Decision 2: a source that takes writes already is not unfenced, and a target at `super_read_only=OFF` is set back first. One that cannot
-/// be set back, or read at all, is named in the end; there is no hold and no channel. spec: PF-RBK-03
+/// Decision 2: an already writable source is not unfenced, and a target at `super_read_only=OFF` is fenced first. A
+/// target that cannot be fenced or read produces warnings, but no hold, and gets no channel. spec: PF-RBK-03
 #[test]
 fn a_writable_source_is_not_unfenced() {
     let world = from_the_gate(SourceUnfenced);
@@ -155,8 +157,8 @@ fn a_writable_source_is_not_unfenced() {
     }
 }
 
-/// Decision 2: a target that takes writes beside a writable source is two writers, and held; another site that the run
-/// never touched is not its business. spec: PF-RBK-04, PF-RBK-09
+/// Decision 2: a writable target beside a writable source causes a hold, but a writable site that the run never touched
+/// does not. spec: PF-RBK-04, PF-RBK-09
 #[test]
 fn two_writers_are_held() {
     let world = from_the_gate(SourceUnfenced);
@@ -172,8 +174,9 @@ fn two_writers_are_held() {
     assert_ends(&world, (RolledBack, SourceUnfenced), &[], &[]);
 }
 
-/// Decision 3: any other site that takes writes keeps the source fenced, and no program fences it; one that merely does not answer does
-/// not. A channel that does not run is named, whichever program stopped it. spec: PF-RBK-02, PF-RBK-05, PF-OBS-01, PF-OBS-02
+/// Decision 3: any other writable site keeps the source fenced and is not fenced itself, while a merely unresponsive
+/// site does not block the rollback. A stopped target channel is reported, whoever stopped it.
+/// spec: PF-RBK-02, PF-RBK-05, PF-OBS-01, PF-OBS-02
 #[test]
 fn a_writable_site_keeps_the_source_fenced() {
     for site in [PEER, READER, TARGET] {
@@ -197,8 +200,8 @@ fn a_writable_site_keeps_the_source_fenced() {
     assert_ends(&world, (SourceLeftFenced, ForeignWritable), &[NO_CHANNEL], &[]);
 }
 
-/// A source that crashed and came back without its last commits is not opened while another site has them: they would be replaced by others.
-/// spec: PF-RBK-02
+/// A source that lost its last commits in a crash stays fenced while another site has them, because new transactions
+/// would reuse their GTIDs. spec: PF-RBK-02
 #[test]
 fn a_source_that_has_lost_its_tail_stays_fenced() {
     let world = from_the_lag_wait(LagTimeout);
@@ -211,8 +214,8 @@ fn a_source_that_has_lost_its_tail_stays_fenced() {
     assert!(world.journal().role_changes(SOURCE).is_empty());
 }
 
-/// Decision 4: a lost source is looked at once and left; one that answers writable again is no loss, and for any other reason its silence
-/// is waited out. spec: PF-LOS-01, PF-RBK-02
+/// Decision 4: a lost source is probed once and left fenced unless it responds as writable; in a rollback for any other
+/// reason, an unresponsive source is retried. spec: PF-LOS-01, PF-RBK-02
 #[test]
 fn a_lost_source_is_left_at_once() {
     let world = from_the_lag_wait(SourceLost);
@@ -229,9 +232,9 @@ fn a_lost_source_is_left_at_once() {
     assert_ends(&world, (RolledBack, LagTimeout), &[], &[]);
 }
 
-/// Decision 5: a fence that is not provably the run's is never lifted: authority moved before it was sent, or the server that carries it is
-/// another one. That one gets no channel from the target either; when it takes writes the run ends with it, and says that it was replaced.
-/// spec: PF-RBK-06, PF-RBK-07, PF-RBK-08, PF-FEN-05
+/// Decision 5: a fence that is not provably the run's, because authority changed first or the server was replaced, is
+/// never lifted. The target is not pointed at a replaced source, and if that source is writable the run ends as
+/// `RolledBack` with a warning. spec: PF-RBK-06, PF-RBK-07, PF-RBK-08, PF-FEN-05
 #[test]
 fn a_fence_of_others_is_never_lifted() {
     let world = run_in(Phase::Fencing);
@@ -258,8 +261,8 @@ fn a_fence_of_others_is_never_lifted() {
     assert_ends(&world, (RolledBack, AuthorityChanged), &[NO_CHANNEL, REPLACED], &[]);
 }
 
-/// Decision 6: a target at `super_read_only=OFF` is set back before the source is opened, and a target that cannot be keeps the source
-/// fenced until the deadline of 30 seconds; so does a source that cannot be opened. spec: PF-RBK-01, PF-RBK-02; report: B21, B22
+/// Decision 6: a target at `super_read_only=OFF` is fenced before the source is made writable; if either statement
+/// keeps failing, the source is left fenced at the 30-second deadline. spec: PF-RBK-01, PF-RBK-02; report: B21, B22
 #[test]
 fn the_way_back_has_thirty_seconds() {
     let world = from_the_gate(PromotionAborted);
@@ -282,9 +285,9 @@ fn the_way_back_has_thirty_seconds() {
     }
 }
 
-/// A target that is another server is left for a reclone, and one that does not answer within its loss window is left as well: nothing was
-/// written there, so the source is unfenced. It was this very process that opened a source whose answer was lost, and no other program.
-/// spec: PF-RBK-02, PF-RBK-03, PF-LOS-02, PF-PRO-10
+/// A target that was replaced, or stays unresponsive for its loss window, is left alone and the source is unfenced,
+/// because nothing was written to the target. An unfence whose response was lost is still recognized as this process's
+/// own. spec: PF-RBK-02, PF-RBK-03, PF-LOS-02, PF-PRO-10
 #[test]
 fn a_target_that_is_gone_does_not_keep_the_source_fenced() {
     let cases: [(Trouble, Reason); 3] = [
@@ -299,7 +302,8 @@ fn a_target_that_is_gone_does_not_keep_the_source_fenced() {
     }
 }
 
-/// Of a target whose channel cannot be made again the record says what it read last: that no account can write there. spec: PF-RBK-03
+/// If the target's channel cannot be restored, the record shows its last observed state: fenced and not replicating.
+/// spec: PF-RBK-03
 #[test]
 fn a_target_is_told_as_it_read_last() {
     let world = from_the_gate(PromotionAborted);

@@ -1,12 +1,12 @@
-//! Keeping `spec.durability: SemiSync` in force, and the order in which a former primary becomes a replica.
+//! Enforcing `spec.durability: SemiSync`, and the order of steps when a former primary becomes a replica.
 
 use bloodraven_controllers::topology_manager::converge::converge;
 use bloodraven_controllers::topology_manager::semi_sync::{SemiSyncError, reconcile};
 use bloodraven_sim::server::{Replica, Server};
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, address, uuid_of};
 use bloodraven_sim::{FaultPoint, Kind, Setting, World};
+use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::words::Durability;
 use bloodraven_types::{Epoch, SiteName};
 
 fn pass(world: &World, site: &str) -> Result<Option<String>, SemiSyncError> {
@@ -15,7 +15,7 @@ fn pass(world: &World, site: &str) -> Result<Option<String>, SemiSyncError> {
     world.run(reconcile(&ctx, &group, of(SOURCE), of(site))).unwrap()
 }
 
-/// Both plugins are loaded and nothing is set up.
+/// A world with both semi-sync plugins loaded but not enabled.
 fn bare(wait_count: u32) -> World {
     let world = Setting::new(5).with_semi_sync(wait_count).build();
     for site in [SOURCE, TARGET, PEER] {
@@ -39,8 +39,8 @@ fn waits(world: &World) -> bool {
     source.enabled && source.lossless
 }
 
-/// Writes begin to wait once enough sites acknowledge, never before; each of those is on record before it does, and the primary
-/// after. spec: SB-05
+/// Commits start waiting only once enough sites acknowledge; each acker is recorded before it is enabled, and the
+/// primary after. spec: SB-05
 #[test]
 fn writes_wait_once_enough_sites_acknowledge() {
     let world = bare(2);
@@ -72,7 +72,8 @@ fn writes_wait_once_enough_sites_acknowledge() {
     assert_eq!((in_force.server_uuid, in_force.wait_count), (uuid_of(SOURCE), 2));
 }
 
-/// What is set up is undone when the spec no longer asks for it: the record first, so that no emergency rests on it.
+/// When the spec no longer asks for semi-sync, the record is cleared before the servers are changed, so that no
+/// emergency failover relies on it.
 #[test]
 fn what_was_set_up_is_undone() {
     let world = Setting::new(6).with_semi_sync(1).build();
@@ -96,7 +97,7 @@ fn what_was_set_up_is_undone() {
     assert_eq!(world.group().status.semi_sync, None);
 }
 
-/// A plugin that is missing is named with what to do about it, and nothing is touched while another claimant holds the sites.
+/// A missing plugin is reported with the fix, and nothing is changed while another actor holds the claim.
 #[test]
 fn what_cannot_be_set_is_said() {
     let world = bare(1);
@@ -116,8 +117,8 @@ fn what_cannot_be_set_is_said() {
     assert_eq!(world.journal().times(PEER, Kind::SetSemiSyncReplica), 0);
 }
 
-/// A primary without its plugin asks for no acknowledgement: its followers' receivers are started anew now and then, not at each look, and the
-/// group says what is missing.
+/// If the primary lacks its plugin, the replicas' receivers are restarted only occasionally, not on every poll, and the
+/// missing plugin is reported.
 #[test]
 fn a_primary_without_its_plugin_is_not_hammered() {
     let world = bare(1);
@@ -135,15 +136,15 @@ fn a_primary_without_its_plugin_is_not_hammered() {
         told
     };
     let told = world.run(looks).unwrap().unwrap();
-    assert!(told.contains("has not asked"), "{told}");
+    assert!(told.contains("has not requested"), "{told}");
     let restarts = world.journal().times(TARGET, Kind::StopReceiver);
     assert!((2..10).contains(&restarts), "{restarts}");
     let told = pass(&world, SOURCE).unwrap().unwrap();
     assert!(told.contains("semisync_source"), "{told}");
 }
 
-/// A former primary receives before its side of semi-sync is switched off, which takes a second, and applies only after: no site
-/// acknowledges what a replica's applier commits.
+/// A former primary starts its receiver before its semi-sync source side is disabled, which takes a second, and its
+/// applier only afterwards, because no site acknowledges an applier's commits.
 #[test]
 fn a_former_primary_stops_waiting_before_it_applies() {
     let world = Setting::new(7).with_semi_sync(1).build();
@@ -171,8 +172,8 @@ fn a_former_primary_stops_waiting_before_it_applies() {
     assert_eq!(world.violations(), Vec::<String>::new());
 }
 
-/// A former primary that still takes writes goes on waiting for acknowledgements, so that none of its clients is told of a durable
-/// write beside the new primary's; once it is fenced no client waits there any more. spec: SB-05
+/// A former primary keeps waiting for acknowledgements until it is fenced, so that no client is told that a write there
+/// is durable. spec: SB-05
 #[test]
 fn an_unfenced_former_primary_keeps_waiting() {
     let world = Setting::new(8).with_semi_sync(1).build();
@@ -192,7 +193,7 @@ fn an_unfenced_former_primary_keeps_waiting() {
     };
     fenced(false);
     let told = pass(&world, PEER).unwrap().unwrap();
-    assert!(told.contains("still takes writes"), "{told}");
+    assert!(told.contains("is still writable"), "{told}");
     assert!(still_waits());
     fenced(true);
     assert_eq!(pass(&world, PEER).unwrap(), None);

@@ -1,4 +1,4 @@
-//! Whole runs: from the annotation to the end, with every process of a deployment in the world.
+//! Whole runs from the annotation to the end, simulated with every process of a deployment.
 
 use std::time::Duration;
 
@@ -9,16 +9,17 @@ use bloodraven_types::{Group, Outcome, Phase, SiteName, annotation};
 
 use crate::common::ending;
 
-/// How often a status writer writes before any run: once, for the conditions of the group that its watch lists.
+/// The status writer's writes before any run: one, for the conditions of the group that its watch lists.
 pub(crate) const WRITES_AT_START: u32 = 1;
 
-/// Tells a story with every process of a deployment at work beside it.
+/// Runs `story` concurrently with every process of a deployment.
 pub(crate) fn play<T>(world: &World, story: impl Future<Output = T>) -> T {
     let processes = Processes::new(world, Plan::default());
     world.run(processes.play(story)).unwrap()
 }
 
-/// The same with a topology manager that also acts by itself, as the shipped one does: it opens a primary that was left read-only.
+/// Like `play`, with a topology manager that also makes automatic repairs as in production, such as making a read-only
+/// primary writable.
 pub(crate) fn play_repaired<T>(world: &World, story: impl Future<Output = T>) -> T {
     let plan = Plan {
         converges: true,
@@ -27,17 +28,17 @@ pub(crate) fn play_repaired<T>(world: &World, story: impl Future<Output = T>) ->
     world.run(Processes::new(world, plan).play(story)).unwrap()
 }
 
-/// Plays a run from its annotation to its end.
+/// Runs a planned failover from its annotation to its end.
 pub(crate) fn play_run(world: &World) -> Group {
     play(world, async {
-        // By then every process has its sessions.
+        // By then every process has opened its sessions.
         world.time.sleep(Duration::from_secs(5)).await;
         world.state().annotate(Some(TARGET));
         until_ended(world, Duration::from_secs(300)).await
     })
 }
 
-/// Waits until the group is so; it has to be within this many seconds.
+/// Waits until `reached` is true for the group, and fails after `seconds`.
 pub(crate) async fn wait_for(world: &World, seconds: u32, reached: impl Fn(&Group) -> bool) {
     let end = world.time.now() + Duration::from_secs(1) * seconds;
     while !reached(&world.group()) {
@@ -46,12 +47,12 @@ pub(crate) async fn wait_for(world: &World, seconds: u32, reached: impl Fn(&Grou
     }
 }
 
-/// Waits until the run is in that phase.
+/// Waits until the run is in `phase`.
 pub(crate) async fn wait_for_phase(world: &World, phase: Phase) {
     wait_for(world, 60, |group| group.run().is_some_and(|run| run.phase == phase)).await;
 }
 
-/// Waits until the run has an end.
+/// Waits until the run has ended.
 pub(crate) async fn wait_for_end(world: &World, seconds: u32) -> Group {
     let is_over = |group: &Group| group.run().is_some_and(|run| run.phase.is_terminal());
     wait_for(world, seconds, is_over).await;
@@ -76,10 +77,9 @@ fn is_over(world: &World) -> bool {
     tidy && group.run().is_some_and(|run| run.phase.is_terminal())
 }
 
-/// What a run does, in its order: each phase committed before its step, one fence, one promotion, labels
-/// and DNS behind the failover record, and the end last. Between the fence and the promotion there are three commits of the record and
-/// nothing that waits for a timer: the outage is a few dozen network hops.
-/// spec: PF-DUR-01, PF-FEN-01, PF-PRO-01, PF-PUB-01, PF-CLM-06; report: B22
+/// A run commits each phase before its step, fences once, promotes once, publishes labels and DNS after the failover
+/// record, and ends last. The outage contains three record commits and no timer wait, so it lasts only a few dozen
+/// network hops. spec: PF-DUR-01, PF-FEN-01, PF-PRO-01, PF-PUB-01, PF-CLM-06; report: B22
 #[test]
 fn a_run_succeeds() {
     for seed in 0..50 {

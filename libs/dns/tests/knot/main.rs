@@ -1,4 +1,4 @@
-//! Dynamic updates at a real name server: Knot from Debian, with a key of its own.
+//! Dynamic updates against a real name server: Knot from Debian, with its own TSIG key.
 #![expect(clippy::unwrap_used, reason = "a helper of a test fails by panicking")]
 
 mod site;
@@ -14,8 +14,8 @@ use serde_json::json;
 
 use crate::site::Site;
 
-/// The record is made, is left alone while it is right, follows the primary from IPv4 to IPv6 and back, takes a new time to live with it,
-/// and goes with a new name, whose former one is given up.
+/// The record is created, left alone while correct, follows the primary between IPv4 and IPv6, gets a new TTL when it
+/// moves, and is removed from its old name when the hostname changes.
 /// spec: PF-PUB-01
 #[tokio::test]
 async fn the_record_follows_the_primary_and_the_spec() {
@@ -29,7 +29,7 @@ async fn the_record_follows_the_primary_and_the_spec() {
     assert!(site.point("iad").await.unwrap());
     assert_eq!(site.records("orders"), ["60 A 192.0.2.10"]);
 
-    // Knot keeps the time to live of an address that stays, and that is not tried again for ever.
+    // Knot keeps the TTL of an unchanged address, and the publisher does not retry that forever.
     for _ in 0..2 {
         assert!(!site.point_with("iad", json!({ "ttl": 30 })).await.unwrap());
         assert_eq!(site.records("orders"), ["60 A 192.0.2.10"]);
@@ -42,7 +42,7 @@ async fn the_record_follows_the_primary_and_the_spec() {
     assert_eq!(site.records("orders"), Vec::<String>::new());
 }
 
-/// What was changed by hand is put right, whatever it was; other names stay as they are.
+/// Any manual change of the record is repaired, and other names are untouched.
 #[tokio::test]
 async fn a_record_changed_by_hand_is_put_right() {
     let site = Site::up("by-hand").await;
@@ -60,7 +60,7 @@ async fn a_record_changed_by_hand_is_put_right() {
     assert_eq!(site.records("ns"), ["3600 A 127.0.0.1"]);
 }
 
-/// A name that a wildcard answers for gets a record of its own.
+/// A name that a wildcard covers still gets its own record.
 #[tokio::test]
 async fn a_wildcard_is_no_record_of_the_name() {
     let site = Site::up("wildcard").await;
@@ -70,7 +70,7 @@ async fn a_wildcard_is_no_record_of_the_name() {
     assert_eq!(site.records("*"), ["60 A 198.51.100.1"]);
 }
 
-/// Of publishers that disagree in the same moment each writes the whole record or nothing: it never names two sites.
+/// Concurrent conflicting updates are atomic, so the record never points to two sites.
 #[tokio::test]
 async fn the_record_never_names_two_sites() {
     let site = Site::up("two").await;
@@ -87,7 +87,7 @@ async fn the_record_never_names_two_sites() {
     }
 }
 
-/// A publisher that stood still between its decision and the update changes nothing.
+/// A publisher whose decision became stale before the update changes nothing.
 #[tokio::test]
 async fn an_old_decision_changes_no_record() {
     let site = Site::up("old-decision").await;
@@ -98,7 +98,7 @@ async fn an_old_decision_changes_no_record() {
     assert_eq!(site.records("orders"), ["60 A 192.0.2.10"]);
 }
 
-/// A key that the server does not take is told as such, by its name and never by its secret, and nothing is changed.
+/// A rejected key changes nothing and is reported by name, never with its secret.
 #[tokio::test]
 async fn a_wrong_key_is_told_without_its_secret() {
     let site = Site::up("keys").await;
@@ -111,14 +111,14 @@ async fn a_wrong_key_is_told_without_its_secret() {
         "{wrong_name}"
     );
     let no_key = site.point_as("not base64!", json!({})).await;
-    assert!(no_key.contains("no key in base64"), "{no_key}");
+    assert!(no_key.contains("not a base64-encoded TSIG key"), "{no_key}");
     for told in [wrong_secret, wrong_name, no_key] {
         assert!(!told.contains(other) && !told.contains("not base64!"), "{told}");
     }
     assert_eq!(site.records("orders"), Vec::<String>::new());
 }
 
-/// A zone that takes no updates, one that the server does not have, and a name that is an alias are told apart.
+/// A zone that rejects updates, an unknown zone and an alias produce different errors.
 #[tokio::test]
 async fn refusals_are_told_apart() {
     let site = Site::up("refusals").await;
@@ -128,7 +128,7 @@ async fn refusals_are_told_apart() {
     };
     for (hostname, zone, wanted) in [
         ("orders.example.org", "example.org", "an update of orders.example.org"),
-        ("orders.example.net", "example.net", "a question for orders.example.net"),
+        ("orders.example.net", "example.net", "a query for orders.example.net"),
         ("alias.example.com", "example.com", "is an alias"),
     ] {
         let told = of(hostname, zone).await.unwrap_err().to_string();
@@ -136,7 +136,7 @@ async fn refusals_are_told_apart() {
     }
 }
 
-/// A server that is away or hangs is an error within seconds, and the record follows once it is back.
+/// A dead or hanging name server causes an error within seconds, and the record is updated once the server is back.
 #[tokio::test]
 async fn a_server_that_is_away_is_waited_for_no_longer_than_seconds() {
     let site = Site::up("away").await;
@@ -150,7 +150,7 @@ async fn a_server_that_is_away_is_waited_for_no_longer_than_seconds() {
     site.lab.pause(&ProcessName::Knot).await.unwrap();
     let asked = Instant::now();
     let hangs = site.point("pdx").await.unwrap_err().to_string();
-    assert!(hangs.contains("did not answer"), "{hangs}");
+    assert!(hangs.contains("did not respond"), "{hangs}");
     assert!(asked.elapsed() < Duration::from_secs(10), "{:?}", asked.elapsed());
     site.lab.resume(&ProcessName::Knot).await.unwrap();
     assert!(site.point("pdx").await.unwrap());

@@ -1,4 +1,4 @@
-//! A name server, a group that is published there, and ways to look at both.
+//! Fixture: a name server, a group published on it, and helpers to inspect both.
 
 use bloodraven_crd::read;
 use bloodraven_dns::DnsUpdates;
@@ -10,7 +10,7 @@ use bloodraven_types::group::DnsUpdateSpec;
 use secrecy::SecretString;
 use serde_json::{Value, json};
 
-/// One key, whatever the group.
+/// Provides the same key for every group.
 #[derive(Clone)]
 pub(crate) struct Key(SecretString);
 
@@ -74,7 +74,7 @@ impl Site {
         self.point_with(site, json!({})).await
     }
 
-    /// The publisher stood still after deciding.
+    /// Updates the record with a custom check of whether the decision is still current.
     pub(crate) async fn point_late<'a>(
         &self,
         site: &str,
@@ -87,7 +87,7 @@ impl Site {
         self.updates.point(&self.group(changes), &site.into(), &stands).await
     }
 
-    /// What is told when this key is used.
+    /// Returns the error of an update with this key.
     pub(crate) async fn point_as(&self, secret: &str, changes: Value) -> String {
         let updates = DnsUpdates::new(Key(secret.to_owned().into()), SystemClock::new());
         let group = self.group(json!({ "rfc2136": self.update(changes) }));
@@ -95,7 +95,7 @@ impl Site {
         format!("{error} {error:?}")
     }
 
-    /// The records of a name in example.com, as the name server's own control program shows them.
+    /// The records of a name in example.com, as `knotc` shows them.
     pub(crate) fn records(&self, name: &str) -> Vec<String> {
         let zone = self.lab.knotc(&["zone-read", "example.com"]).unwrap();
         let start = format!("[example.com.] {name}.example.com. ");

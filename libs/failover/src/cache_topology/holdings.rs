@@ -1,23 +1,23 @@
-//! Who holds what: whether one cache's data is in another's, and which of them has the most.
+//! Compares the data of caches: whether one contains another's, and which has the most.
 //!
-//! A cache that is made a replica loses what it has. So it is asked for only where the other one has that too (X-CCH-01): because the two
-//! share a history, or because it holds at least as many keys.
+//! A cache loses its data when it becomes a replica. It is therefore only attached to a master that also has that data
+//! (X-CCH-01): either they share a replication ID, or the master has at least as many keys.
 
 use bloodraven_types::cache::{CacheObservation, CacheReport, StaleReason};
 use bloodraven_types::{Group, SiteName, SiteRole};
 
-use super::plan::{CacheLook, is_empty};
+use super::plan::{CacheProbe, is_empty};
 use super::view::View;
 
-/// Whether `one` has more than twice the keys of `other`. Two copies of one cache from different moments differ by less.
+/// Whether `one` has more than twice as many keys as `other`. Two snapshots of the same cache differ by less.
 pub(super) fn has_far_more(one: &CacheObservation, other: &CacheObservation) -> bool {
     one.keys
         .zip(other.keys)
         .is_none_or(|(one, other)| one > other.saturating_mul(2))
 }
 
-/// The complete replica that has the most of the data of the recorded master at `master`. A promotable site is preferred to any other,
-/// and among equals the primary's site, then the first declared.
+/// The most up-to-date complete replica of the recorded master at `master`. Promotable sites rank first. Ties go to the
+/// primary's site, then to the first site in the spec.
 pub(super) fn best_replica<'a>(view: &View<'a>, master: &SiteName) -> Option<(&'a SiteName, &'a CacheReport)> {
     let (current, former) = (&view.known.master_replication_id, &view.known.former_replication_id);
     let ranked = in_reverse_order(view, master).filter_map(|(site, seen)| {
@@ -42,7 +42,8 @@ pub(super) fn fullest_restarted<'a>(view: &View<'a>, master: &SiteName) -> Optio
     restarted.max_by_key(|(_, seen)| seen.keys)
 }
 
-/// The other caches that answered, the last declared first: of equal elements, `max_by_key` returns the last.
+/// The responding caches other than `but`, in reverse spec order, because `max_by_key` returns the last of equal
+/// elements.
 fn in_reverse_order<'a>(view: &View<'a>, but: &SiteName) -> impl Iterator<Item = (&'a SiteName, &'a CacheReport)> {
     let sites = view.group.spec.sites.iter().rev().map(|site| &site.name);
     sites
@@ -50,8 +51,8 @@ fn in_reverse_order<'a>(view: &View<'a>, but: &SiteName) -> impl Iterator<Item =
         .filter_map(|site| Some((site, view.report(site)?)))
 }
 
-/// Whether `follower` holds what is not in `leading`, as far as that can be known. `former` is the history that the leading one had before
-/// it took the role over.
+/// Whether `follower` may hold data that `leading` lacks. `former` is the replication ID that `leading` had before its
+/// promotion.
 pub(super) fn would_lose(follower: &CacheObservation, leading: &CacheObservation, former: Option<&String>) -> bool {
     if is_empty(follower) {
         return false;
@@ -66,11 +67,11 @@ pub(super) fn would_lose(follower: &CacheObservation, leading: &CacheObservation
     }
 }
 
-/// The looks at the caches when every one answers and none of them is a master: each follows another one, or a server that is gone. One
-/// that is gone and did not lead is no master either.
-pub(super) fn headless<'a>(view: &View<'a>) -> Option<Vec<(&'a SiteName, &'a CacheObservation)>> {
+/// The replicas, if all caches respond and none is a master: each replicates from another cache or from a server that
+/// is gone. A cache that is gone is ignored unless it may have been the master.
+pub(super) fn masterless_replicas<'a>(view: &View<'a>) -> Option<Vec<(&'a SiteName, &'a CacheObservation)>> {
     let View {
-        group, known, looks, ..
+        group, known, probes, ..
     } = view;
     let mut replicas = Vec::new();
     for spec in &group.spec.sites {
@@ -78,42 +79,43 @@ pub(super) fn headless<'a>(view: &View<'a>) -> Option<Vec<(&'a SiteName, &'a Cac
             continue;
         }
         let led_elsewhere = known.active_site.as_ref().is_some_and(|leads| *leads != spec.name);
-        match looks.get_key_value(&spec.name)? {
-            (site, CacheLook::Seen(seen)) if !seen.is_master() => replicas.push((site, &seen.observation)),
-            (_, CacheLook::Gone) if led_elsewhere => {}
+        match probes.get_key_value(&spec.name)? {
+            (site, CacheProbe::Seen(seen)) if !seen.is_master() => replicas.push((site, &seen.observation)),
+            (_, CacheProbe::Gone) if led_elsewhere => {}
             (_, _) => return None,
         }
     }
     let fed = replicas
         .iter()
-        .any(|(_, seen)| is_fed_from_outside(group, seen, &replicas));
+        .any(|(_, seen)| has_external_master(group, seen, &replicas));
     (!replicas.is_empty() && !fed).then_some(replicas)
 }
 
-/// Whether a replica may have a living master that is none of the group's. One whose link is up below another replica, whose own link is
-/// down, has none: it may know that one by another address than the group does.
-fn is_fed_from_outside(group: &Group, seen: &CacheObservation, replicas: &[(&SiteName, &CacheObservation)]) -> bool {
+/// Whether a replica may have a live master outside the group. A replica chained to another replica whose link is down
+/// does not, although it may use a different address for that replica than the spec does.
+fn has_external_master(group: &Group, seen: &CacheObservation, replicas: &[(&SiteName, &CacheObservation)]) -> bool {
     let Some(link) = seen.link().filter(|link| link.up || link.syncing) else {
         return false;
     };
-    let told = |site: &SiteName| {
+    let is_source = |site: &SiteName| {
         let endpoint = group.cache_endpoint(site);
         endpoint.is_some_and(|(host, port)| link.host == host && link.port == port)
     };
     let below_another = replicas.iter().any(|(site, other)| {
-        told(site) || (other.replication_id == seen.replication_id && other.link().is_some_and(|link| !link.up))
+        is_source(site) || (other.replication_id == seen.replication_id && other.link().is_some_and(|link| !link.up))
     });
     !below_another
 }
 
-/// Of caches without a master the one to lead: it may be promoted, and has the most of the last leading cache's history, else the most
-/// keys. None when neither decides, since another one holds what would be lost under it.
-pub(super) fn fullest(view: &View<'_>, replicas: &[(&SiteName, &CacheObservation)]) -> Option<SiteName> {
+/// Chooses the promotable replica to make the master: the highest offset under the last master's replication ID,
+/// otherwise the most keys. Returns `None` if that choice would lose another cache's data.
+pub(super) fn choose_master(view: &View<'_>, replicas: &[(&SiteName, &CacheObservation)]) -> Option<SiteName> {
     let View { group, known, .. } = view;
     let history = known.master_replication_id.as_ref();
     let rank = |site: &SiteName, seen: &CacheObservation| {
         let of_history = history.is_some() && seen.replication_id.as_ref() == history && !is_empty(seen);
-        // Offsets compare under one history only. One that does not say how many keys it has is not empty.
+        // Offsets are comparable only under one replication ID. A cache with an unknown key count is treated as
+        // non-empty.
         let offset = seen.offset.filter(|_| of_history);
         let is_at_primary = group.status.active_site.as_ref() == Some(site);
         (of_history, offset, seen.keys.unwrap_or(1), is_at_primary)
@@ -135,7 +137,7 @@ pub(super) fn fullest(view: &View<'_>, replicas: &[(&SiteName, &CacheObservation
         }
     }
     let ((of_history, ..), target, leading) = best?;
-    // What has the last leading cache's history is what counts; other data is older, whichever cache has it.
+    // Data under the last master's replication ID takes precedence, because any other data is older.
     let loses = !of_history && replicas.iter().any(|(_, seen)| would_lose(seen, leading, None));
     (!loses).then(|| target.clone())
 }

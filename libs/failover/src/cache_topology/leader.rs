@@ -1,22 +1,22 @@
-//! Which cache is the master.
+//! Determines which cache is the master.
 
 use bloodraven_types::SiteName;
 use bloodraven_types::cache::{CacheEngine, CacheReport};
 
-use super::holdings::{best_replica, fullest_restarted, has_far_more, headless, would_lose};
+use super::holdings::{best_replica, fullest_restarted, has_far_more, masterless_replicas, would_lose};
 use super::plan::is_empty;
 use super::view::View;
 
 /// The state of the master.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Leader {
-    /// It serves clients.
+    /// The master is serving clients.
     Serving {
         /// The site.
         site: SiteName,
         /// Its replication ID.
         replication_id: Option<String>,
-        /// Whether it is the recorded master, or is known to have that one's data.
+        /// Whether this is the recorded master, or is known to have the recorded master's data.
         is_complete: bool,
     },
     /// The recorded master does not serve clients.
@@ -31,61 +31,62 @@ pub(super) enum Leader {
         /// The cache that has the data.
         by: SiteName,
     },
-    /// Every cache answers and each is a replica.
+    /// All caches respond, and all are replicas.
     Headless {
         /// The recorded master.
         before: Option<SiteName>,
     },
-    /// It cannot be determined.
+    /// The master cannot be determined, for the given reason.
     Unknown(&'static str),
 }
 
-/// The recorded master as long as it is the same process, otherwise the cache that has its data.
+/// Finds the master: the recorded one if it is still the same process, otherwise the cache that has its data.
 pub(super) fn leader(view: &View<'_>) -> Leader {
     let recorded = view.known.active_site.as_ref();
-    if headless(view).is_some() {
+    if masterless_replicas(view).is_some() {
         let before = recorded.cloned();
         return Leader::Headless { before };
     }
     let Some(before) = recorded else {
-        return first_leader(view);
+        return initial_master(view);
     };
     let away = || Leader::Away { site: before.clone() };
     match view.report(before) {
         Some(seen) if is_replaced(view, before, seen) => after_restart(view, before, seen),
         Some(seen) if seen.is_master() => serving(before, seen, true),
-        // It was made a replica by a takeover or by an administrator, who may choose any master.
+        // The recorded master was demoted by a takeover or by an administrator, who may choose any new master.
         Some(_) => promoted(view, before)
-            .or_else(|| only(view.masters().filter(|(site, seen)| may_lead(view, site, seen))))
+            .or_else(|| only(view.masters().filter(|(site, seen)| can_be_master(view, site, seen))))
             .map_or_else(away, |(site, seen)| serving(site, seen, true)),
         None => promoted(view, before).map_or_else(away, |(site, seen)| serving(site, seen, true)),
     }
 }
 
-/// The recorded master, if it has restarted as a master with data, and the replica that it has to match.
-pub(super) fn to_compare(view: &View<'_>) -> Option<(SiteName, SiteName)> {
+/// The recorded master, if it has restarted as a master with data, and the replica to compare its keys with.
+pub(super) fn sites_to_compare(view: &View<'_>) -> Option<(SiteName, SiteName)> {
     let site = view.known.active_site.as_ref()?;
     let seen = view.report(site).filter(|seen| seen.is_master() && !is_empty(seen))?;
     let (replica, _) = best_replica(view, site).filter(|_| is_replaced(view, site, seen))?;
     Some((site.clone(), replica.clone()))
 }
 
-/// Without a recorded master: the only master, the only one with data, or among empty ones that of the primary's site.
-fn first_leader(view: &View<'_>) -> Leader {
+/// Chooses a master when none is recorded: the only master, else the only one with data, else the empty one at the
+/// primary's site.
+fn initial_master(view: &View<'_>) -> Leader {
     let masters: Vec<_> = view.masters().collect();
     let with_data: Vec<_> = masters.iter().filter(|(_, seen)| !is_empty(seen)).collect();
     match (masters.as_slice(), with_data.as_slice()) {
         ([], _) => Leader::Unknown("no cache is a master"),
-        ([(site, seen)], _) if may_lead(view, site, seen) => serving(site, seen, true),
+        ([(site, seen)], _) if can_be_master(view, site, seen) => serving(site, seen, true),
         (_, [(site, seen)]) => serving(site, seen, true),
-        ([(site, seen), ..], []) if !may_lead(view, site, seen) => {
-            Leader::Unknown("only empty caches are masters and a replica holds data; make that one the master")
+        ([(site, seen), ..], []) if !can_be_master(view, site, seen) => {
+            Leader::Unknown("all masters are empty, but a replica holds data; promote that replica")
         }
         (_, []) => {
             let active = view.group.status.active_site.as_ref();
             match masters.iter().find(|(site, _)| Some(*site) == active) {
                 Some((site, seen)) => serving(site, seen, true),
-                None => Leader::Unknown("several empty caches are masters, none of them at the primary's site"),
+                None => Leader::Unknown("several empty caches are masters, and none is at the primary's site"),
             }
         }
         (_, [_, _, ..]) => Leader::Unknown(SEVERAL_MASTERS),
@@ -93,7 +94,7 @@ fn first_leader(view: &View<'_>) -> Leader {
 }
 
 const SEVERAL_MASTERS: &str =
-    "several caches are masters and hold data; choose one, and make the others its replicas with REPLICAOF";
+    "several caches are masters and hold data; choose one and make the others its replicas with REPLICAOF";
 
 fn serving(site: &SiteName, seen: &CacheReport, is_complete: bool) -> Leader {
     Leader::Serving {
@@ -109,21 +110,22 @@ fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
 
 /// The masters other than `before` whose data is not known to be outdated.
 fn current_masters<'a>(view: &View<'a>, before: &SiteName) -> impl Iterator<Item = (&'a SiteName, &'a CacheReport)> {
-    view.masters()
-        .filter(move |(site, seen)| *site != before && !view.stale.contains_key(site) && may_lead(view, site, seen))
+    view.masters().filter(move |(site, seen)| {
+        *site != before && !view.stale.contains_key(site) && can_be_master(view, site, seen)
+    })
 }
 
-/// The replica that has become a master, by a takeover that was not confirmed or by an administrator.
+/// The replica that was promoted by an unconfirmed takeover or by an administrator.
 fn promoted<'a>(view: &View<'a>, before: &SiteName) -> Option<(&'a SiteName, &'a CacheReport)> {
     only(current_masters(view, before))
 }
 
-/// An empty cache must not be the master while another one has data: attaching that one would erase the data.
-fn may_lead(view: &View<'_>, site: &SiteName, seen: &CacheReport) -> bool {
+/// An empty cache must not be the master while another cache has data, because replication would erase that data.
+fn can_be_master(view: &View<'_>, site: &SiteName, seen: &CacheReport) -> bool {
     !is_empty(seen) || view.seen().all(|(other, seen)| other == site || is_empty(seen))
 }
 
-/// Whether another process runs in the place of the recorded master.
+/// Whether a different process has replaced the recorded master.
 fn is_replaced(view: &View<'_>, site: &SiteName, seen: &CacheReport) -> bool {
     let has_restarted = view.has_restarted(site);
     if !seen.is_master() {
@@ -138,11 +140,12 @@ fn is_replaced(view: &View<'_>, site: &SiteName, seen: &CacheReport) -> bool {
                 .is_some_and(|recorded| recorded.start_time.is_some());
             seen.engine == CacheEngine::Dragonfly || has_restarted || !is_timed
         }
-        (None, _) | (_, None) => has_restarted || !may_lead(view, site, seen),
+        (None, _) | (_, None) => has_restarted || !can_be_master(view, site, seen),
     }
 }
 
-/// The recorded master has restarted. It keeps its role unless another cache has data that it lacks.
+/// Finds the master after the recorded one has restarted. It keeps its role unless another cache has data that it
+/// lacks.
 fn after_restart(view: &View<'_>, before: &SiteName, seen: &CacheReport) -> Leader {
     let others: Vec<_> = current_masters(view, before)
         .filter(|(_, seen)| !is_empty(seen))
@@ -157,7 +160,7 @@ fn after_restart(view: &View<'_>, before: &SiteName, seen: &CacheReport) -> Lead
         by: by.clone(),
     };
     if let Some((site, replica)) = best_replica(view, before).filter(|(_, replica)| !is_empty(replica)) {
-        // Offsets say nothing here: those of two replication IDs cannot be compared.
+        // Offsets do not help here, because they are not comparable across replication IDs.
         let has_data = seen
             .has_replica_keys
             .unwrap_or_else(|| !would_lose(replica, seen, None));
@@ -165,7 +168,7 @@ fn after_restart(view: &View<'_>, before: &SiteName, seen: &CacheReport) -> Lead
             (true, _) => serving(before, seen, true),
             (false, true) => rewound(site),
             (false, false) => Leader::Unknown(
-                "the master has restarted without data that only a site which is never promoted has; choose one cache, and make the others its replicas with REPLICAOF",
+                "the master lost data in a restart, and only a non-promotable site still has that data; choose one cache and make the others its replicas with REPLICAOF",
             ),
         };
     }
@@ -177,7 +180,7 @@ fn after_restart(view: &View<'_>, before: &SiteName, seen: &CacheReport) -> Lead
     } else {
         only(view.masters())
     };
-    match master.filter(|(site, seen)| may_lead(view, site, seen)) {
+    match master.filter(|(site, seen)| can_be_master(view, site, seen)) {
         Some((site, seen)) => serving(site, seen, false),
         None => Leader::Away { site: before.clone() },
     }

@@ -1,12 +1,12 @@
-//! The caches of a group between runs: which one is the master, which ones replicate from it, and what to do about the others.
+//! Manages a group's caches between planned failovers: identifies the master and its replicas, and repairs the rest.
 //!
 //! ```text
-//! looks ─► master ─► roles, labels ─► at most one action: attach a replica, take over, or promote without the old master
+//! probes ─► master ─► roles, labels ─► at most one action: attach a replica, take over, or promote without the old master
 //! ```
 //!
-//! A replica is never promoted while its master may still serve clients (report B65). A restarted master does not keep its role if a
-//! replica has data that it lacks (report B66). No cache is attached to one that lacks its data, unless that data is known to be
-//! outdated (X-CCH-01). Nothing is done while a run or a hold owns the group (PF-HLD-02).
+//! A replica is never promoted while its master may still serve clients (report B65). A restarted master loses its role
+//! if a replica has data that it lacks (report B66). A cache is never attached to a master that lacks its data, unless
+//! that data is known to be stale (X-CCH-01). No action is taken while a run or a hold owns the group (PF-HLD-02).
 
 mod action;
 mod holdings;
@@ -25,30 +25,31 @@ use bloodraven_types::{Group, SiteName, Timestamp};
 
 use leader::Leader;
 pub use pairing::{Pairing, pairing};
-pub use plan::{CacheAction, CacheLook, CacheLooks, CachePlan, CacheTopology, LeadCause};
+pub use plan::{CacheAction, CachePlan, CacheProbe, CacheProbes, CachePromotionCause, CacheTopology};
 pub use roles::is_attached;
 pub use staleness::{record_candidate, record_master};
 
 pub(crate) use takeover::timeout_seconds;
 use view::View;
 
-use crate::claim::{self, Claim};
+use crate::ownership::claim::{self, Claim};
 
-/// In how many looks the clients of a former master are disconnected. A Service follows the labels with a delay, so a client may
-/// reconnect to the former master once more.
-const DISCONNECTIONS: u32 = 3;
+/// The number of polls in which a former master's clients are disconnected. A Service reacts to label changes with a
+/// delay, so a client may reconnect to the former master.
+const DISCONNECT_POLLS: u32 = 3;
 
-/// A restarted master and the replica to compare it with. The result belongs in the master's `has_replica_keys`.
-pub fn to_compare(group: &Group, looks: &CacheLooks, now: Timestamp) -> Option<(SiteName, SiteName)> {
-    leader::to_compare(&View::new(group, looks, now))
+/// A restarted master and the replica to compare it with. The caller stores the result in the master's
+/// `has_replica_keys`.
+pub fn sites_to_compare(group: &Group, probes: &CacheProbes, now: Timestamp) -> Option<(SiteName, SiteName)> {
+    leader::sites_to_compare(&View::new(group, probes, now))
 }
 
 impl CacheTopology {
-    /// Decides what follows from one look at all caches.
-    pub fn look(&mut self, group: &Group, looks: &CacheLooks, now: Timestamp) -> CachePlan {
-        let mut view = View::new(group, looks, now);
+    /// Builds a plan from one poll of all caches.
+    pub fn evaluate(&mut self, group: &Group, probes: &CacheProbes, now: Timestamp) -> CachePlan {
+        let mut view = View::new(group, probes, now);
         let leader = leader::leader(&view);
-        view.stale = staleness::updated(&view, &leader);
+        view.stale = staleness::stale_sites(&view, &leader);
         let mut plan = CachePlan {
             status: status(&view, &leader),
             labels: None,
@@ -62,41 +63,43 @@ impl CacheTopology {
             warnings::after_restart(self, &view, &leader, &mut plan);
         }
         if holder != Claim::Free {
-            // What was seen while another program owned the sites does not count afterwards.
+            // Anomalies counted before or during another controller's claim must not trigger an action after it.
             self.counts.clear();
             plan.status.phase = CachePhase::Reconciling;
-            "a planned failover, a hold or another topology change owns the sites".clone_into(&mut plan.status.message);
+            "paused while a planned failover, a hold or another topology change is in progress"
+                .clone_into(&mut plan.status.message);
             return plan;
         }
-        if let Some(problem) = support::other_manager(looks) {
+        if let Some(problem) = support::other_manager(probes) {
             plan.status.phase = CachePhase::Degraded;
             plan.status.message = problem;
         } else {
             action::decide(self, &view, &leader, &mut plan);
-            warnings::stale_masters(self, &view, &leader, &mut plan);
+            warnings::report_stale_masters(self, &view, &leader, &mut plan);
             self.disconnect_former_masters(&view, &leader, &mut plan);
             if let Leader::Serving { site, .. } = &leader {
-                support::check_engines(looks, site, &mut plan.status);
+                support::check_engines(probes, site, &mut plan.status);
             }
-            support::check_versions(looks, &mut plan.status);
+            support::check_versions(probes, &mut plan.status);
         }
         plan.labels = Some(roles::labels(&plan, &view, &leader));
         plan
     }
 
-    /// Clients that stay on a former master write sessions that no other client sees, or are refused for ever (report B67).
+    /// Clients left on a former master write sessions that no other client sees, or get errors indefinitely
+    /// (report B67).
     fn disconnect_former_masters(&mut self, view: &View<'_>, leader: &Leader, plan: &mut CachePlan) {
         let Leader::Serving { site: master, .. } = leader else {
             return;
         };
-        let before = self.led.replace(master.clone());
+        let before = self.last_master.replace(master.clone());
         for (site, seen) in view.seen().filter(|(site, _)| *site != master) {
             let is_outdated = view
                 .stale
                 .get(site)
                 .is_some_and(|reason| *reason != StaleReason::Detached);
             if before.as_ref() == Some(site) || (seen.is_master() && is_outdated) {
-                self.disconnections.insert(site.clone(), DISCONNECTIONS);
+                self.disconnections.insert(site.clone(), DISCONNECT_POLLS);
             }
             if let Some(left) = self.disconnections.get_mut(site).filter(|left| **left > 0) {
                 *left -= 1;
@@ -107,7 +110,7 @@ impl CacheTopology {
     }
 }
 
-/// The recorded status with the master and the sites as they are now.
+/// The recorded status, updated with the current master and sites.
 fn status(view: &View<'_>, leader: &Leader) -> DragonflyStatus {
     let known = &view.known;
     let mut status = DragonflyStatus {
@@ -133,7 +136,7 @@ fn status(view: &View<'_>, leader: &Leader) -> DragonflyStatus {
     status
 }
 
-/// Whether the status shows a master that answers.
+/// Whether the status shows a responding master.
 pub fn has_master(status: &DragonflyStatus) -> bool {
     status.sites.iter().any(|site| site.role == CacheSiteRole::Master)
 }

@@ -1,11 +1,11 @@
-//! Whether the cache of one site can take over from that of another, as far as that is known before MySQL is fenced (X-CCH-02).
+//! Checks, before MySQL is fenced, whether the target's cache can take over from the source's (X-CCH-02).
 
 use bloodraven_types::cache::CacheObstacleKind::{AtTarget, Lasting, Temporary};
 use bloodraven_types::cache::{CacheEngine, CacheObstacle, CacheObstacleKind, CacheReport, StaleReason};
 use bloodraven_types::{Group, SiteName, Timestamp};
 
-use super::plan::{CacheLook, CacheLooks, is_ready_replica};
-use super::roles::{follows, is_attached};
+use super::plan::{CacheProbe, CacheProbes, is_ready_replica};
+use super::roles::{is_attached, is_replica_of};
 use super::staleness::may_attach;
 use super::support::other_manager;
 use super::view::View;
@@ -13,22 +13,27 @@ use super::view::View;
 /// How the target's cache relates to the source's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Pairing {
-    /// It replicates from the source.
+    /// The target replicates from the source.
     Linked {
         /// The source's offset.
         source_offset: u64,
         /// The target's offset.
         target_offset: u64,
     },
-    /// It does not, and attaching it loses nothing.
+    /// The target does not replicate from the source, but can be attached without data loss.
     Attachable,
-    /// It cannot take over now.
+    /// The target cannot take over now.
     Obstructed(CacheObstacle),
 }
 
-/// Judges one look at the caches of `source` and `target`.
-pub fn pairing(group: &Group, (source, target): (&SiteName, &SiteName), looks: &CacheLooks, now: Timestamp) -> Pairing {
-    let view = View::new(group, looks, now);
+/// Evaluates one poll of the caches at `source` and `target`.
+pub fn pairing(
+    group: &Group,
+    (source, target): (&SiteName, &SiteName),
+    probes: &CacheProbes,
+    now: Timestamp,
+) -> Pairing {
+    let view = View::new(group, probes, now);
     pair(&view, source, target).unwrap_or_else(Pairing::Obstructed)
 }
 
@@ -40,12 +45,12 @@ fn pair(view: &View<'_>, source: &SiteName, target: &SiteName) -> Result<Pairing
             && id.is_none_or(|id| seen.replication_id.as_ref() == Some(id))
     };
     if view.report(target).is_some_and(|seen| is_recorded(target, seen)) {
-        return Err(obstacle(AtTarget, target, "is the master already"));
+        return Err(obstacle(AtTarget, target, "is already the master"));
     }
-    if let Some(problem) = other_manager(view.looks) {
+    if let Some(problem) = other_manager(view.probes) {
         return Err(CacheObstacle::new(Lasting, problem));
     }
-    let (replica, master) = (answer(view, target)?, answer(view, source)?);
+    let (replica, master) = (require_report(view, target)?, require_report(view, source)?);
     if !master.is_master() {
         // A ready replica at the primary's site is about to take over.
         let kind = if is_ready_replica(master) { Temporary } else { Lasting };
@@ -56,11 +61,11 @@ fn pair(view: &View<'_>, source: &SiteName, target: &SiteName) -> Result<Pairing
         return Err(obstacle(
             Lasting,
             target,
-            &format!("is {theirs}, and its master is {ours}"),
+            &format!("runs {theirs}, but its master runs {ours}"),
         ));
     }
     let id = master.replication_id.as_ref();
-    let is_linked = is_ready_replica(replica) && follows(view.group, replica, source, id);
+    let is_linked = is_ready_replica(replica) && is_replica_of(view.group, replica, source, id);
     if let (Some(source_offset), Some(target_offset)) = (master.offset, replica.offset)
         && is_linked
         && replica.replication_id.as_ref() == id
@@ -71,10 +76,10 @@ fn pair(view: &View<'_>, source: &SiteName, target: &SiteName) -> Result<Pairing
         });
     }
     if is_attached(view.group, replica, source) && replica.link().is_some_and(|link| link.syncing) {
-        return Err(obstacle(Temporary, target, "is in a full synchronisation"));
+        return Err(obstacle(Temporary, target, "is running a full synchronisation"));
     }
     if !is_recorded(source, master) {
-        return Err(obstacle(Temporary, source, "is not confirmed as the master yet"));
+        return Err(obstacle(Temporary, source, "is not yet confirmed as the master"));
     }
     let reason = view.stale.get(target).copied();
     if may_attach((replica, reason), master, view.known.former_replication_id.as_ref()) {
@@ -85,16 +90,16 @@ fn pair(view: &View<'_>, source: &SiteName, target: &SiteName) -> Result<Pairing
 }
 
 /// The site's report, or why there is none.
-fn answer<'a>(view: &View<'a>, site: &SiteName) -> Result<&'a CacheReport, CacheObstacle> {
-    match view.looks.get(site) {
-        Some(CacheLook::Seen(seen)) => Ok(seen),
-        Some(CacheLook::Loading) => Err(obstacle(Temporary, site, "is loading data")),
-        // It may also hang or be unreachable while it restarts.
-        Some(CacheLook::Gone | CacheLook::Silent(_)) if is_restarting(view, site) => {
+fn require_report<'a>(view: &View<'a>, site: &SiteName) -> Result<&'a CacheReport, CacheObstacle> {
+    match view.probes.get(site) {
+        Some(CacheProbe::Seen(seen)) => Ok(seen),
+        Some(CacheProbe::Loading) => Err(obstacle(Temporary, site, "is loading data")),
+        // A restarting cache may hang or be unreachable instead of refusing connections.
+        Some(CacheProbe::Gone | CacheProbe::Silent(_)) if is_restarting(view, site) => {
             Err(obstacle(Temporary, site, "is restarting after its takeover"))
         }
-        Some(CacheLook::Gone) => Err(obstacle(Lasting, site, "is not running")),
-        Some(CacheLook::Silent(detail) | CacheLook::Refused(detail)) => {
+        Some(CacheProbe::Gone) => Err(obstacle(Lasting, site, "is not running")),
+        Some(CacheProbe::Silent(detail) | CacheProbe::Refused(detail)) => {
             Err(CacheObstacle::new(Lasting, detail.clone()))
         }
         None => Err(CacheObstacle::new(
@@ -104,7 +109,8 @@ fn answer<'a>(view: &View<'a>, site: &SiteName) -> Result<&'a CacheReport, Cache
     }
 }
 
-/// Whether the site was the source of a takeover within `maxSyncWait`. Dragonfly exits then, and its supervisor starts it again.
+/// Whether the site was the source of a takeover within `maxSyncWait`. Dragonfly exits after a takeover, and its
+/// supervisor restarts it.
 fn is_restarting(view: &View<'_>, site: &SiteName) -> bool {
     let limit = view
         .group
@@ -124,5 +130,5 @@ fn is_restarting(view: &View<'_>, site: &SiteName) -> bool {
 }
 
 fn obstacle(kind: CacheObstacleKind, site: &SiteName, problem: &str) -> CacheObstacle {
-    CacheObstacle::new(kind, format!("the cache of \"{site}\" {problem}"))
+    CacheObstacle::new(kind, format!("the cache at \"{site}\" {problem}"))
 }

@@ -1,4 +1,4 @@
-//! A look at the caches, what is remembered from look to look, and what one look makes of them.
+//! The types of a cache poll: probe results, the state kept between polls, and the resulting plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,23 +6,23 @@ use bloodraven_types::cache::{CacheObservation, CacheReport, CacheSiteRole, Drag
 use bloodraven_types::record::TakeoverMethod;
 use bloodraven_types::{EventReason, SiteName};
 
-/// What one look at a cache came to.
+/// The result of probing one cache.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CacheLook {
-    /// It answered.
+pub enum CacheProbe {
+    /// The cache responded.
     Seen(Box<CacheReport>),
-    /// Its address refuses connections, or its pod was deleted: the process is gone.
+    /// The process is gone: its address refuses connections, or its pod was deleted.
     Gone,
-    /// No answer: it may be frozen or cut off, and serve others.
+    /// No response. The cache may be frozen, or partitioned and still serving other clients.
     Silent(String),
-    /// It is loading, or locked by a takeover.
+    /// The cache is loading data, or is locked by a takeover.
     Loading,
-    /// It refuses us: a wrong password, say.
+    /// The cache rejected the probe, for example because of a wrong password.
     Refused(String),
 }
 
-impl CacheLook {
-    /// What the cache answered.
+impl CacheProbe {
+    /// The cache's report, if it responded.
     pub fn report(&self) -> Option<&CacheReport> {
         match self {
             Self::Seen(seen) => Some(seen),
@@ -31,106 +31,108 @@ impl CacheLook {
     }
 }
 
-/// The looks at all caches, by site.
-pub type CacheLooks = BTreeMap<SiteName, CacheLook>;
+/// The probe results of all caches, by site.
+pub type CacheProbes = BTreeMap<SiteName, CacheProbe>;
 
-/// What is remembered from look to look. A new process begins anew, which only delays.
+/// The state kept between polls. A restart resets it, which only delays actions.
 #[derive(Clone, Debug, Default)]
 pub struct CacheTopology {
-    /// For how many looks in a row something has been so.
+    /// The number of consecutive polls that showed each anomaly.
     pub(super) counts: BTreeMap<(Anomaly, SiteName), u32>,
-    /// What has been told since it was last otherwise.
-    pub(super) told: BTreeSet<(EventReason, SiteName)>,
-    /// Sites that led at the last look, so that their clients are cut when they no longer do.
-    pub(super) led: Option<SiteName>,
-    /// In how many more looks the clients of each former master are disconnected.
+    /// The Events already emitted for conditions that still hold.
+    pub(super) emitted: BTreeSet<(EventReason, SiteName)>,
+    /// The master at the last poll, whose clients must be disconnected if it is demoted.
+    pub(super) last_master: Option<SiteName>,
+    /// The number of remaining polls in which each former master's clients are disconnected.
     pub(super) disconnections: BTreeMap<SiteName, u32>,
-    /// How many keys the master had when it last answered.
+    /// The master's key count when it last responded.
     pub(super) keys: Option<u64>,
 }
 
-/// Something that has to last before it is acted on.
+/// A condition that must persist for several polls before it triggers an action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Anomaly {
-    /// The leading cache does not serve.
-    MasterAway,
-    /// A cache follows no other one, or not the leading one.
-    NotFollowing,
-    /// The leading cache is at another site than the primary.
-    Apart,
-    /// A cache that should follow has not come back.
+    /// The master is not serving clients.
+    MasterUnavailable,
+    /// A cache is not replicating from the master.
+    NotReplicating,
+    /// The master is not at the MySQL primary's site.
+    MasterNotAtPrimary,
+    /// A cache has not rejoined as a replica.
     NotRejoined,
 }
 
-/// What a look makes of the caches.
+/// The changes that result from one poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CachePlan {
-    /// What to write to `status.dragonfly`.
+    /// The new `status.dragonfly`.
     pub status: DragonflyStatus,
-    /// The labels of each site's pods: the role, and whether the group's Service leads there. None while a run has the labels.
+    /// Each site's pod labels: the role, and whether the group's Service routes there. `None` while a run owns the
+    /// labels.
     pub labels: Option<BTreeMap<SiteName, (CacheSiteRole, bool)>>,
-    /// The one thing to do.
+    /// The role change to make, if any.
     pub action: Option<CacheAction>,
-    /// Sites whose ordinary clients are to be cut.
+    /// The sites whose application clients must be disconnected.
     pub cut: Vec<SiteName>,
-    /// What to say.
+    /// The Events to emit.
     pub events: Vec<(EventReason, String)>,
     /// Whether the master has restarted and lost sessions that no replica has kept.
     pub lost_sessions: bool,
 }
 
-/// What to do.
+/// A role change of a cache.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CacheAction {
-    /// Make a cache a replica of the leading one.
+    /// Make a cache a replica of the master.
     Follow {
-        /// The cache.
+        /// The future replica.
         site: SiteName,
-        /// The leading one.
+        /// The master.
         master: SiteName,
     },
-    /// Let a replica take over from a master that serves, so that the cache is where the primary is (PF-TOP-08).
+    /// Have a replica take over from a running master, to move the master to the primary's site (PF-TOP-08).
     TakeOver {
         /// The master.
         source: SiteName,
         /// The replica.
         target: SiteName,
-        /// How the engine does it.
+        /// The engine's takeover command.
         method: TakeoverMethod,
-        /// Its budget, in whole seconds.
+        /// The takeover timeout.
         timeout_seconds: u64,
     },
-    /// Make a replica the master with what it has: its master is gone, or fenced.
+    /// Promote a replica with its current data, because its master is gone or fenced.
     Lead {
         /// The old master.
         source: Option<SiteName>,
         /// The replica.
         target: SiteName,
-        /// Why the old master cannot be in the way.
-        cause: LeadCause,
+        /// Why the promotion is safe without the old master.
+        cause: CachePromotionCause,
     },
 }
 
-/// Why an old master cannot be in the way of a new one.
+/// Why a replica can be promoted without the old master's cooperation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeadCause {
-    /// Its process is gone.
+pub enum CachePromotionCause {
+    /// The old master's process is gone.
     Gone,
-    /// It does not answer, and its site lost MySQL's primary role: the group's Service sends no client there any more.
+    /// The old master is unresponsive and its site lost the MySQL primary role, so the group's Service no longer routes
+    /// to it.
     SiteFenced,
-    /// Another process stands in its place, with less than the replica has.
+    /// The old master restarted with less data than the replica has.
     Rewound,
-    /// Every cache answers, and each is a replica.
+    /// All caches respond, and all are replicas.
     NoMaster,
 }
 
-impl LeadCause {
-    /// The cause as the end of a sentence about the new master.
+impl CachePromotionCause {
+    /// The cause as a clause that follows "because".
     pub const fn describe(self) -> &'static str {
         match self {
             Self::Gone => "the old master is down",
-            Self::SiteFenced => "the old master does not answer and its site has lost the primary role",
-            Self::Rewound => "the old master has restarted without some of its data",
+            Self::SiteFenced => "the old master is unresponsive and its site has lost the MySQL primary role",
+            Self::Rewound => "the old master lost data in a restart",
             Self::NoMaster => "no cache is a master",
         }
     }
@@ -146,35 +148,35 @@ pub(super) fn is_empty(seen: &CacheObservation) -> bool {
 }
 
 impl CacheTopology {
-    /// For how many looks in a row, this one counted, the matter has been so.
-    pub(super) fn lasted(&mut self, anomaly: Anomaly, site: &SiteName) -> u32 {
+    /// Counts the anomaly for this poll and returns the number of consecutive polls that showed it.
+    pub(super) fn count_anomaly(&mut self, anomaly: Anomaly, site: &SiteName) -> u32 {
         let count = self.counts.entry((anomaly, site.clone())).or_default();
         *count = count.saturating_add(1);
         *count
     }
 
-    /// It is not so.
-    pub(super) fn ended(&mut self, anomaly: Anomaly, site: &SiteName) {
+    /// Resets the anomaly's count.
+    pub(super) fn clear_anomaly(&mut self, anomaly: Anomaly, site: &SiteName) {
         self.counts.remove(&(anomaly, site.clone()));
     }
 
-    /// Emits an Event once, until it is settled. Returns whether it did so now.
-    pub(super) fn tell_once(
+    /// Emits an Event unless it was already emitted since the last `rearm_event`. Returns whether it was emitted now.
+    pub(super) fn emit_once(
         &mut self,
         reason: EventReason,
         site: &SiteName,
         message: String,
         plan: &mut CachePlan,
     ) -> bool {
-        let is_new = self.told.insert((reason, site.clone()));
+        let is_new = self.emitted.insert((reason, site.clone()));
         if is_new {
             plan.events.push((reason, message));
         }
         is_new
     }
 
-    /// What was told may be told again when it comes back.
-    pub(super) fn settled(&mut self, reason: EventReason, site: &SiteName) {
-        self.told.remove(&(reason, site.clone()));
+    /// Allows the Event to be emitted again if its condition recurs.
+    pub(super) fn rearm_event(&mut self, reason: EventReason, site: &SiteName) {
+        self.emitted.remove(&(reason, site.clone()));
     }
 }

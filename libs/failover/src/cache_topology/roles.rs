@@ -7,7 +7,7 @@ use bloodraven_types::{Group, SiteName};
 
 use super::holdings::best_replica;
 use super::leader::Leader;
-use super::plan::{CacheAction, CacheLook, CachePlan, is_empty, is_ready_replica};
+use super::plan::{CacheAction, CachePlan, CacheProbe, is_empty, is_ready_replica};
 use super::support::unsupported_version;
 use super::view::View;
 
@@ -30,14 +30,14 @@ fn site_status(view: &View<'_>, site: &SiteName, leader: &Leader) -> CacheSiteSt
     };
     let is_undecided = !matches!(leader, Leader::Serving { .. }) && view.known.active_site.as_ref() == Some(site);
     if is_undecided {
-        // The next look must still see that the master has restarted.
+        // Keep the old start time, so that the next poll still detects the master's restart.
         status.start_time = recorded.and_then(|recorded| recorded.start_time);
     }
-    let problem = match view.looks.get(site) {
-        Some(CacheLook::Seen(seen)) => return answered(status, role(view.group, site, seen, leader), seen),
-        Some(CacheLook::Gone) => "no server listens there",
-        Some(CacheLook::Loading) => "it is loading or taken over",
-        Some(CacheLook::Silent(detail) | CacheLook::Refused(detail)) => detail,
+    let problem = match view.probes.get(site) {
+        Some(CacheProbe::Seen(seen)) => return with_report(status, role(view.group, site, seen, leader), seen),
+        Some(CacheProbe::Gone) => "no server is listening",
+        Some(CacheProbe::Loading) => "loading data, or locked by a takeover",
+        Some(CacheProbe::Silent(detail) | CacheProbe::Refused(detail)) => detail,
         None => return status,
     };
     status.role = CacheSiteRole::Unreachable;
@@ -45,7 +45,7 @@ fn site_status(view: &View<'_>, site: &SiteName, leader: &Leader) -> CacheSiteSt
     status
 }
 
-fn answered(status: CacheSiteStatus, role: CacheSiteRole, seen: &CacheReport) -> CacheSiteStatus {
+fn with_report(status: CacheSiteStatus, role: CacheSiteRole, seen: &CacheReport) -> CacheSiteStatus {
     let link = seen.link();
     CacheSiteStatus {
         role,
@@ -73,7 +73,7 @@ fn role(group: &Group, site: &SiteName, seen: &CacheObservation, leader: &Leader
         CacheRole::Master { .. } if serving.is_some_and(|(master, _)| master == site) => CacheSiteRole::Master,
         CacheRole::Master { .. } if is_empty(seen) => CacheSiteRole::Unconfigured,
         CacheRole::Master { .. } => CacheSiteRole::StaleMaster,
-        CacheRole::Replica(_) if serving.is_none_or(|(master, id)| follows(group, seen, master, id)) => {
+        CacheRole::Replica(_) if serving.is_none_or(|(master, id)| is_replica_of(group, seen, master, id)) => {
             CacheSiteRole::Replica
         }
         CacheRole::Replica(_) => CacheSiteRole::Unconfigured,
@@ -92,9 +92,9 @@ pub fn is_attached(group: &Group, seen: &CacheObservation, master: &SiteName) ->
         .is_some_and(|link| points_at(group, link, master) && (link.up || link.syncing))
 }
 
-/// Whether a replica is configured to replicate from the master, by its address in the spec or by another one. A replica of another
-/// replica receives the same data, and cannot take over.
-pub(super) fn follows(group: &Group, seen: &CacheObservation, master: &SiteName, id: Option<&String>) -> bool {
+/// Whether a replica is configured to replicate directly from the master, at its address in the spec or at another one.
+/// A chained replica receives the same data but cannot take over.
+pub(super) fn is_replica_of(group: &Group, seen: &CacheObservation, master: &SiteName, id: Option<&String>) -> bool {
     let Some(link) = seen.link() else { return false };
     let is_in_spec = group.spec.sites.iter().any(|site| points_at(group, link, &site.name));
     points_at(group, link, master) || (!is_in_spec && link.up && id.is_some() && seen.replication_id.as_ref() == id)
@@ -103,7 +103,7 @@ pub(super) fn follows(group: &Group, seen: &CacheObservation, master: &SiteName,
 /// Each site's role, and whether the group's Service sends clients there.
 pub(super) fn labels(plan: &CachePlan, view: &View<'_>, leader: &Leader) -> BTreeMap<SiteName, (CacheSiteRole, bool)> {
     let served = match leader {
-        // It may restart without its data. What clients wrote to it then would be lost when its replica is promoted.
+        // The master may restart empty. Writes that it accepted then would be lost when its replica is promoted.
         Leader::Away { site } if is_replaceable(view, site) => None,
         Leader::Serving { site, .. } | Leader::Away { site } | Leader::Rewound { site, .. } => Some(site),
         Leader::Headless { .. } | Leader::Unknown(_) => view.known.active_site.as_ref(),
@@ -128,10 +128,10 @@ pub(super) fn labels(plan: &CachePlan, view: &View<'_>, leader: &Leader) -> BTre
 
 /// Whether a master that this process cannot read may still serve its clients.
 fn may_serve_unseen(view: &View<'_>, master: &SiteName) -> bool {
-    match view.looks.get(master) {
-        Some(CacheLook::Silent(_) | CacheLook::Refused(_)) => true,
-        Some(CacheLook::Gone) => best_replica(view, master).is_some_and(|(_, seen)| is_ready_replica(seen)),
-        Some(CacheLook::Seen(_) | CacheLook::Loading) | None => false,
+    match view.probes.get(master) {
+        Some(CacheProbe::Silent(_) | CacheProbe::Refused(_)) => true,
+        Some(CacheProbe::Gone) => best_replica(view, master).is_some_and(|(_, seen)| is_ready_replica(seen)),
+        Some(CacheProbe::Seen(_) | CacheProbe::Loading) | None => false,
     }
 }
 

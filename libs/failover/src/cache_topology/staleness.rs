@@ -1,7 +1,7 @@
-//! Which caches hold outdated data, and which of them may be overwritten.
+//! Tracks which caches hold stale data and which of them may be overwritten.
 //!
-//! A cache that restarts from its snapshot is a master with data, and so is one that an administrator has promoted. Only the status can
-//! tell them apart, so the reason is recorded when it arises.
+//! A cache that restarts from its snapshot is a master with data, and so is one that an administrator promoted. Only
+//! the status can distinguish them, so the reason is recorded when a cache becomes stale.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use super::plan::is_empty;
 use super::takeover::unconfirmed_attempt;
 use super::view::{StaleSites, View};
 
-/// How long after an unconfirmed takeover its target may still become a master because of it.
-const LATE_TAKEOVER: Duration = Duration::from_secs(300);
+/// How long an unconfirmed takeover may still complete and make its target a master.
+const LATE_TAKEOVER_WINDOW: Duration = Duration::from_secs(300);
 
 /// Records that `master` has become the master, with the data of the previous one.
 pub fn record_master(status: &mut DragonflyStatus, master: &SiteName, replication_id: Option<String>) {
@@ -39,7 +39,8 @@ pub fn record_master(status: &mut DragonflyStatus, master: &SiteName, replicatio
     }
 }
 
-/// Records that `site` is about to become the master. If a later poll finds it to be one, its data is current, whatever it was before.
+/// Records that `site` is about to be promoted. If a later poll finds it to be a master, its data counts as current
+/// even if it was stale before.
 pub fn record_candidate(status: &mut DragonflyStatus, site: &SiteName) {
     if let Some(site) = status.sites.iter_mut().find(|one| one.name == site.as_str()) {
         (site.stale_reason, site.start_time) = (None, None);
@@ -47,7 +48,7 @@ pub fn record_candidate(status: &mut DragonflyStatus, site: &SiteName) {
 }
 
 /// The stale sites once the master is known.
-pub(super) fn updated(view: &View<'_>, leader: &Leader) -> StaleSites {
+pub(super) fn stale_sites(view: &View<'_>, leader: &Leader) -> StaleSites {
     let mut stale = view.stale.clone();
     let Leader::Serving {
         site: master,
@@ -62,7 +63,7 @@ pub(super) fn updated(view: &View<'_>, leader: &Leader) -> StaleSites {
     }
     stale.remove(master);
     if !is_complete {
-        // They were superseded by data that this master may not have.
+        // The data that superseded these caches may be missing from this master.
         let superseded = stale.values_mut().filter(|reason| **reason == StaleReason::Superseded);
         superseded.for_each(|reason| *reason = StaleReason::Restarted);
     }
@@ -70,12 +71,12 @@ pub(super) fn updated(view: &View<'_>, leader: &Leader) -> StaleSites {
         if seen.is_complete_replica() && seen.replication_id == *replication_id {
             stale.remove(site);
         }
-        // The caches are not read at one instant, so a single look during a takeover can show two masters.
+        // The caches are not read atomically, so a single poll during a takeover can show two masters.
         let was_second_master = view
             .recorded(site)
             .is_some_and(|one| one.role == CacheSiteRole::StaleMaster);
         if seen.is_master() && was_second_master && !stale.contains_key(site) {
-            let is_late = unconfirmed_attempt(view, site).is_some_and(|at| view.now.since(at) < LATE_TAKEOVER);
+            let is_late = unconfirmed_attempt(view, site).is_some_and(|at| view.now.since(at) < LATE_TAKEOVER_WINDOW);
             let reason = if is_late {
                 StaleReason::Superseded
             } else {

@@ -1,14 +1,15 @@
-//! Caches that cannot be managed: an engine that is too old, or another program that manages them.
+//! Detects unsupported setups: an engine that is too old, mixed engines, or another tool that manages the caches.
 
 use bloodraven_types::SiteName;
 use bloodraven_types::cache::{CacheEngine, CachePhase, DragonflyStatus};
 
-use super::plan::CacheLooks;
+use super::plan::CacheProbes;
 
-/// What is wrong with this version of the engine, if it is too old. A version that cannot be parsed, as of a custom build, is accepted.
+/// Describes the problem if this engine version is too old. An unparsable version, such as that of a custom build, is
+/// accepted.
 pub(super) fn unsupported_version(engine: CacheEngine, version: &str) -> Option<String> {
     let (minimum, consequence) = match engine {
-        CacheEngine::Dragonfly => ((1, 37), "its replicas cannot replace a master that has failed"),
+        CacheEngine::Dragonfly => ((1, 37), "its replicas cannot replace a failed master"),
         CacheEngine::Redis => ((6, 2), "it has no FAILOVER command"),
         CacheEngine::Valkey => return None,
     };
@@ -24,39 +25,40 @@ pub(super) fn unsupported_version(engine: CacheEngine, version: &str) -> Option<
 }
 
 /// Caches that are otherwise ready are degraded if one of them is too old.
-pub(super) fn check_versions(looks: &CacheLooks, status: &mut DragonflyStatus) {
-    let mut reports = looks.iter().filter_map(|(site, look)| Some((site, look.report()?)));
+pub(super) fn check_versions(probes: &CacheProbes, status: &mut DragonflyStatus) {
+    let mut reports = probes.iter().filter_map(|(site, probe)| Some((site, probe.report()?)));
     let too_old = reports.find_map(|(site, seen)| Some((site, unsupported_version(seen.engine, &seen.version)?)));
     if let Some((site, problem)) = too_old.filter(|_| status.phase == CachePhase::Ready) {
         status.phase = CachePhase::Degraded;
-        status.message = format!("the cache of \"{site}\": {problem}");
+        status.message = format!("the cache at \"{site}\": {problem}");
     }
 }
 
 /// Caches of different engines are degraded: no takeover works between them, and Valkey cannot replicate from Dragonfly.
-pub(super) fn check_engines(looks: &CacheLooks, master: &SiteName, status: &mut DragonflyStatus) {
-    let Some(engine) = looks.get(master).and_then(|look| Some(look.report()?.engine)) else {
+pub(super) fn check_engines(probes: &CacheProbes, master: &SiteName, status: &mut DragonflyStatus) {
+    let Some(engine) = probes.get(master).and_then(|probe| Some(probe.report()?.engine)) else {
         return;
     };
-    let mut engines = looks
+    let mut engines = probes
         .iter()
-        .filter_map(|(site, look)| Some((site, look.report()?.engine)));
+        .filter_map(|(site, probe)| Some((site, probe.report()?.engine)));
     if let Some((site, other)) = engines.find(|(_, other)| *other != engine && status.phase != CachePhase::Promoting) {
         status.phase = CachePhase::Degraded;
         status.message = format!(
-            "the cache of \"{site}\" is {}, but its master is {}; run one engine on all sites",
+            "the cache at \"{site}\" runs {}, but its master runs {}; use the same engine at all sites",
             other.as_str(),
             engine.as_str()
         );
     }
 }
 
-/// Says so if another program manages a cache. Two managers undo each other's promotions, and each reversal erases a master's data.
-pub(super) fn other_manager(looks: &CacheLooks) -> Option<String> {
-    looks.iter().find_map(|(site, look)| {
-        let manager = look.report()?.manager.as_ref()?;
+/// Describes the conflict if another tool manages a cache. Two managers undo each other's promotions, and each reversal
+/// erases a master's data.
+pub(super) fn other_manager(probes: &CacheProbes) -> Option<String> {
+    probes.iter().find_map(|(site, probe)| {
+        let manager = probe.report()?.manager.as_ref()?;
         Some(format!(
-            "{manager} also manages the cache of \"{site}\", so no role is changed; remove the caches from it, or set spec.dragonfly.enabled to false"
+            "{manager} also manages the cache at \"{site}\", so Bloodraven changes no cache roles; remove the caches from that tool, or set spec.dragonfly.enabled to false"
         ))
     })
 }
@@ -65,7 +67,7 @@ pub(super) fn other_manager(looks: &CacheLooks) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// Versions are compared as numbers, in each engine's own spelling.
+    /// Versions are compared numerically, in each engine's format.
     #[test]
     fn old_versions_are_named() {
         for (engine, version, is_too_old) in [

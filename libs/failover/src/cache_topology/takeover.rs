@@ -1,4 +1,5 @@
-//! Moving a live cache to the site of the primary: after an emergency failover, or when a planned one left it behind (PF-TOP-08).
+//! Moves a running cache master to the primary's site, after an emergency failover or a planned failover that did not
+//! move it (PF-TOP-08).
 
 use std::time::Duration;
 
@@ -8,20 +9,20 @@ use super::plan::{Anomaly, CacheAction, CachePlan, CacheTopology, is_ready_repli
 use super::view::View;
 use crate::deadlines;
 
-/// The least time between two attempts. Dragonfly may go on with a takeover for 10 s beyond its timeout (report B64).
-const FIRST_RETRY: Duration = Duration::from_secs(20);
-/// The most time between two attempts.
-const LAST_RETRY: Duration = Duration::from_secs(3600);
-/// The timeout of a repeated attempt. The cache refuses commands meanwhile, so it is still short.
+/// The minimum delay between attempts. Dragonfly may continue a takeover for 10 s past its timeout (report B64).
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(20);
+/// The maximum delay between attempts.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(3600);
+/// The timeout of a retry. It stays short because the cache rejects commands during a takeover.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A takeover's timeout in whole seconds, as Dragonfly takes it: `wanted`, up to `maxSyncWait` (PF-DFY-03).
+/// The takeover timeout in whole seconds, as Dragonfly requires: `wanted`, capped at `maxSyncWait` (PF-DFY-03).
 pub(crate) fn timeout_seconds(wanted: Duration, max_sync_wait: ConfigDuration) -> u64 {
     let timeout = wanted.min(max_sync_wait.get());
     timeout.as_secs() + u64::from(timeout.subsec_nanos() > 0)
 }
 
-/// The takeover by the cache at the primary's site, once that has been ready for `failureThreshold` looks.
+/// Plans a takeover by the cache at the primary's site, once that cache has been ready for `failureThreshold` polls.
 pub(super) fn move_to_primary(
     topology: &mut CacheTopology,
     view: &View<'_>,
@@ -32,22 +33,22 @@ pub(super) fn move_to_primary(
     let primary = group.status.active_site.as_ref().filter(|active| *active != master);
     let replica = primary.and_then(|site| Some((site, view.report(site)?)));
     let Some((target, replica)) = replica.filter(|(_, seen)| is_ready_replica(seen)) else {
-        topology.ended(Anomaly::Apart, master);
+        topology.clear_anomaly(Anomaly::MasterNotAtPrimary, master);
         return None;
     };
     let failed = unconfirmed_attempt(view, target);
     if let Some(retry) = failed.map(|at| retry_time(view, at)).filter(|retry| view.now < *retry) {
         plan.status.message = format!(
-            "the master is at \"{master}\" and the primary at \"{target}\"; the takeover failed and is tried again at {}",
+            "the master is at \"{master}\" but the MySQL primary is at \"{target}\"; the takeover failed and will be retried at {}",
             retry.whole_seconds()
         );
         return None;
     }
-    plan.status.message = format!("the cache of \"{target}\" is to take over, since the primary is there");
-    if topology.lasted(Anomaly::Apart, master) < group.spec.failure_threshold {
+    plan.status.message = format!("moving the cache master to \"{target}\", the site of the MySQL primary");
+    if topology.count_anomaly(Anomaly::MasterNotAtPrimary, master) < group.spec.failure_threshold {
         return None;
     }
-    topology.ended(Anomaly::Apart, master);
+    topology.clear_anomaly(Anomaly::MasterNotAtPrimary, master);
     let wanted = failed.map_or(deadlines::CACHE_TAKEOVER, |_| RETRY_TIMEOUT);
     Some(CacheAction::TakeOver {
         source: master.clone(),
@@ -57,7 +58,7 @@ pub(super) fn move_to_primary(
     })
 }
 
-/// When `target` was last asked to take over, if that attempt was not confirmed.
+/// The time of the last takeover attempt by `target`, if that attempt was not confirmed.
 pub(super) fn unconfirmed_attempt(view: &View<'_>, target: &SiteName) -> Option<Timestamp> {
     let run = view.group.run().filter(|run| run.target_site == *target);
     let of_run = run.and_then(|run| run.dragonfly.as_ref()?.takeover.as_ref());
@@ -70,9 +71,10 @@ pub(super) fn unconfirmed_attempt(view: &View<'_>, target: &SiteName) -> Option<
     (state != StepState::Succeeded).then_some(time)
 }
 
-/// Each failed attempt interrupts the cache's clients, so the time since the failover doubles from one attempt to the next.
+/// Each failed attempt interrupts the cache's clients, so retries back off: the time since the failover doubles with
+/// each one.
 fn retry_time(view: &View<'_>, attempt: Timestamp) -> Timestamp {
     let failover = view.group.status.last_failover.as_ref();
     let elapsed = failover.map_or(Duration::ZERO, |record| attempt.since(record.time));
-    attempt.after(elapsed.clamp(FIRST_RETRY, LAST_RETRY))
+    attempt.after(elapsed.clamp(MIN_RETRY_DELAY, MAX_RETRY_DELAY))
 }

@@ -1,4 +1,4 @@
-//! Everything that one decision about the caches rests on.
+//! The inputs of one decision about the caches.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,29 +6,29 @@ use std::time::Duration;
 use bloodraven_types::cache::{CacheReport, CacheSiteStatus, DragonflyStatus, StaleReason};
 use bloodraven_types::{Group, SiteName, SiteRole, Timestamp};
 
-use super::plan::{CacheLook, CacheLooks};
+use super::plan::{CacheProbe, CacheProbes};
 
-/// Two start times closer than this belong to one process: the uptime is in whole seconds, and the answer takes time.
+/// Start times closer than this belong to the same process: the uptime is in whole seconds, and the reply has latency.
 const START_TIME_TOLERANCE: Duration = Duration::from_secs(3);
 
 /// The sites whose data is not current.
 pub(super) type StaleSites = BTreeMap<SiteName, StaleReason>;
 
-/// The recorded status and one look at the caches.
+/// The recorded status and one poll of the caches.
 pub(super) struct View<'a> {
     pub(super) group: &'a Group,
     pub(super) known: DragonflyStatus,
-    pub(super) looks: &'a CacheLooks,
+    pub(super) probes: &'a CacheProbes,
     pub(super) stale: StaleSites,
     pub(super) now: Timestamp,
 }
 
 impl<'a> View<'a> {
-    pub(super) fn new(group: &'a Group, looks: &'a CacheLooks, now: Timestamp) -> Self {
+    pub(super) fn new(group: &'a Group, probes: &'a CacheProbes, now: Timestamp) -> Self {
         let mut view = Self {
             group,
             known: group.status.dragonfly.as_deref().cloned().unwrap_or_default(),
-            looks,
+            probes,
             stale: StaleSites::new(),
             now,
         };
@@ -47,16 +47,16 @@ impl<'a> View<'a> {
         self.known.sites.iter().find(|one| one.name == site.as_str())
     }
 
-    /// What the site's cache answered.
+    /// The report of the site's cache, if it responded.
     pub(super) fn report(&self, site: &SiteName) -> Option<&'a CacheReport> {
-        self.looks.get(site)?.report()
+        self.probes.get(site)?.report()
     }
 
-    /// The caches that answered.
+    /// The caches that responded.
     pub(super) fn seen(&self) -> impl Iterator<Item = (&'a SiteName, &'a CacheReport)> + use<'a> {
-        self.looks
+        self.probes
             .iter()
-            .filter_map(|(site, look)| Some((site, look.report()?)))
+            .filter_map(|(site, probe)| Some((site, probe.report()?)))
     }
 
     /// The caches that accept writes.
@@ -64,9 +64,9 @@ impl<'a> View<'a> {
         self.seen().filter(|(_, seen)| seen.is_master())
     }
 
-    /// Whether the site's process has ended.
+    /// Whether the site's cache process has exited.
     pub(super) fn is_gone(&self, site: &SiteName) -> bool {
-        self.looks.get(site) == Some(&CacheLook::Gone)
+        self.probes.get(site) == Some(&CacheProbe::Gone)
     }
 
     /// Whether the site's cache may become the master.
@@ -84,7 +84,7 @@ impl<'a> View<'a> {
             .is_some_and(|(recorded, seen)| seen.since(recorded) > START_TIME_TOLERANCE)
     }
 
-    /// The start time to record. It changes only with the process, so that the status of a group at rest is not written.
+    /// The start time to record. It changes only on a restart, so that an idle group causes no status writes.
     pub(super) fn start_time(&self, site: &SiteName) -> Option<Timestamp> {
         let recorded = self.recorded(site).and_then(|recorded| recorded.start_time);
         let Some(seen) = self.report(site).and_then(|seen| seen.start_time) else {

@@ -6,17 +6,17 @@ use bloodraven_types::cache::{CacheEngine, CachePhase, CacheSiteRole};
 use bloodraven_types::{EventReason, SiteName};
 
 use super::leader::Leader;
-use super::plan::{Anomaly, CacheLook, CachePlan, CacheTopology};
+use super::plan::{Anomaly, CachePlan, CacheProbe, CacheTopology};
 use super::staleness::may_attach;
 use super::view::View;
 
-/// How long a cache may take to become a replica before an Event says that it has not. A Dragonfly exits after a takeover, and its
-/// supervisor needs time to start it again.
-const REJOINS_WITHIN: Duration = Duration::from_secs(60);
+/// How long a cache may take to become a replica before a warning Event is emitted. Dragonfly exits after a takeover,
+/// and its supervisor needs time to restart it.
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The share of its keys, in percent, that a master may lose to expiry while it restarts.
 const EXPIRED_PERCENT: u64 = 2;
 
-/// Reports what a restart of the master has cost, when no replica had kept the data (report B66).
+/// Reports the data lost in a master restart when no replica preserved it (report B66).
 pub(super) fn after_restart(topology: &mut CacheTopology, view: &View<'_>, leader: &Leader, plan: &mut CachePlan) {
     let Leader::Serving { site, is_complete, .. } = leader else {
         return;
@@ -30,12 +30,13 @@ pub(super) fn after_restart(topology: &mut CacheTopology, view: &View<'_>, leade
         && before.saturating_sub(now) > before * EXPIRED_PERCENT / 100
     {
         let message = format!(
-            "the master has restarted and no replica has kept its data: the cache of \"{site}\" has {now} keys, and there were {before}"
+            "the master restarted and no replica preserved its data: the cache at \"{site}\" has {now} keys, down from {before}"
         );
         plan.events.push((EventReason::DragonflySessionsLost, message));
         plan.lost_sessions = true;
     }
-    // Dragonfly does not report --break_replication_on_master_restart. Only a replica without it reconnects to a restarted master.
+    // Dragonfly does not report `--break_replication_on_master_restart`, but only a replica without that flag
+    // reconnects to a restarted master.
     for (replica, seen) in view.seen().filter(|(_, seen)| seen.engine == CacheEngine::Dragonfly) {
         let was_replica = view
             .recorded(replica)
@@ -43,17 +44,23 @@ pub(super) fn after_restart(topology: &mut CacheTopology, view: &View<'_>, leade
         let has_copied = !seen.is_master() && seen.replication_id == master.replication_id;
         if was_replica && has_copied && !view.has_restarted(replica) && view.known.active_site.as_ref() == Some(site) {
             let message = format!(
-                "the cache of \"{replica}\" has replaced its data with that of a restarted master: start it with --break_replication_on_master_restart=true"
+                "the cache at \"{replica}\" overwrote its data by resynchronising from a restarted master; start it with --break_replication_on_master_restart=true"
             );
             plan.events.push((EventReason::DragonflyReplicaUnprotected, message));
         }
     }
 }
 
-/// Reports, once, each second master that is not attached automatically. Its clients are disconnected: what they write there will be lost.
-pub(super) fn stale_masters(topology: &mut CacheTopology, view: &View<'_>, leader: &Leader, plan: &mut CachePlan) {
+/// Reports each second master that is not attached automatically, once. Its clients are disconnected because their
+/// writes would be lost.
+pub(super) fn report_stale_masters(
+    topology: &mut CacheTopology,
+    view: &View<'_>,
+    leader: &Leader,
+    plan: &mut CachePlan,
+) {
     let reason = EventReason::DragonflyStaleMasterDetected;
-    for site in view.looks.keys() {
+    for site in view.probes.keys() {
         let status = plan.status.sites.iter().find(|one| one.name == site.as_str());
         let is_stale = status.is_some_and(|one| one.role == CacheSiteRole::StaleMaster);
         let beside = match leader {
@@ -62,65 +69,75 @@ pub(super) fn stale_masters(topology: &mut CacheTopology, view: &View<'_>, leade
             {
                 Some(format!("the master is at \"{master}\""))
             }
-            Leader::Unknown(_) => Some("it is not known which master is current".to_owned()),
+            Leader::Unknown(_) => Some("the current master is unknown".to_owned()),
             Leader::Serving { .. } | Leader::Away { .. } | Leader::Rewound { .. } | Leader::Headless { .. } => None,
         };
         let Some(beside) = beside.filter(|_| is_stale) else {
-            topology.settled(reason, site);
+            topology.rearm_event(reason, site);
             continue;
         };
         let message = format!(
-            "the cache of \"{site}\" accepts writes and holds data, and {beside}; to discard its data, make it a replica with REPLICAOF"
+            "the cache at \"{site}\" accepts writes and holds data, but {beside}; to discard its data, make it a replica with REPLICAOF"
         );
-        if topology.tell_once(reason, site, message, plan) {
+        if topology.emit_once(reason, site, message, plan) {
             plan.cut.push(site.clone());
         }
     }
 }
 
-/// Reports, once each, the caches that have not become replicas, with what to do about them (report B65).
-pub(super) fn not_rejoined(topology: &mut CacheTopology, view: &View<'_>, master: &SiteName, plan: &mut CachePlan) {
-    for (site, look) in view.looks.iter().filter(|(site, _)| *site != master) {
-        let Some(advice) = advice(look, is_attachable(view, site, master, plan)) else {
-            topology.ended(Anomaly::NotRejoined, site);
-            topology.settled(EventReason::CacheNotRejoined, site);
+/// Reports each cache that has not become a replica, once, with a suggested fix (report B65).
+pub(super) fn report_not_rejoined(
+    topology: &mut CacheTopology,
+    view: &View<'_>,
+    master: &SiteName,
+    plan: &mut CachePlan,
+) {
+    for (site, probe) in view.probes.iter().filter(|(site, _)| *site != master) {
+        let Some(advice) = advice(probe, is_attachable(view, site, master, plan)) else {
+            topology.clear_anomaly(Anomaly::NotRejoined, site);
+            topology.rearm_event(EventReason::CacheNotRejoined, site);
             continue;
         };
-        if view.group.spec.poll_interval.get() * topology.lasted(Anomaly::NotRejoined, site) >= REJOINS_WITHIN {
-            let message = format!("the cache of \"{site}\" does not follow that of \"{master}\": {advice}");
+        if view.group.spec.poll_interval.get() * topology.count_anomaly(Anomaly::NotRejoined, site) >= REJOIN_TIMEOUT {
+            let message = format!("the cache at \"{site}\" is not replicating from \"{master}\": {advice}");
             plan.status.phase = CachePhase::Degraded;
             plan.status.message.clone_from(&message);
-            topology.tell_once(EventReason::CacheNotRejoined, site, message, plan);
+            topology.emit_once(EventReason::CacheNotRejoined, site, message, plan);
         }
     }
 }
 
-/// Whether the site's cache answers and may be attached to the master.
+/// Whether the site's cache responds and may be attached to the master.
 pub(super) fn is_attachable(view: &View<'_>, site: &SiteName, master: &SiteName, plan: &CachePlan) -> bool {
     let former = plan.status.former_replication_id.as_ref();
     let reports = view.report(site).zip(view.report(master));
     reports.is_some_and(|(seen, master)| may_attach((seen, view.stale.get(site).copied()), master, former))
 }
 
-/// What to do about a cache that does not replicate; nothing when it does. A second master with data has an Event of its own.
-fn advice(look: &CacheLook, is_attachable: bool) -> Option<String> {
-    let advice = match look {
-        CacheLook::Gone => "no server listens at its address; start it",
-        CacheLook::Loading => {
-            "it says that it is loading; unless it loads a snapshot it is stuck in its takeover, so restart it"
+/// The suggested fix for a cache that is not replicating. A second master with data gets none, because it has its own
+/// Event.
+fn advice(probe: &CacheProbe, is_attachable: bool) -> Option<String> {
+    let advice = match probe {
+        CacheProbe::Gone => "no server is listening at its address; start it",
+        CacheProbe::Loading => {
+            "it reports LOADING; unless it is loading a snapshot, it is stuck in a takeover, so restart it"
         }
-        CacheLook::Silent(detail) => return Some(format!("{detail}; restart it if it is reachable and stays so")),
-        CacheLook::Refused(detail) => return Some(format!("{detail}; check its password and ACL")),
-        CacheLook::Seen(seen) => match (seen.link(), is_attachable) {
+        CacheProbe::Silent(detail) => {
+            return Some(format!(
+                "{detail}; if this persists and the host is reachable, restart it"
+            ));
+        }
+        CacheProbe::Refused(detail) => return Some(format!("{detail}; check its password and ACL")),
+        CacheProbe::Seen(seen) => match (seen.link(), is_attachable) {
             (Some(link), _) if link.up || link.syncing => return None,
             (Some(_), true) => {
-                "its link to the master stays down; check its log, and that the master accepts the password in the Secret"
+                "its replication link is still down; check its log, and that the master accepts the password in the Secret"
             }
             (Some(_), false) => {
                 "it holds data that the master lacks; to discard that data, make it a replica with REPLICAOF"
             }
             (None, true) => {
-                "it stays a master after REPLICAOF; check its log, and that the master accepts the password in the Secret"
+                "it is still a master after REPLICAOF; check its log, and that the master accepts the password in the Secret"
             }
             (None, false) => return None,
         },

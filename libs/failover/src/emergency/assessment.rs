@@ -1,36 +1,37 @@
-//! One site of a survey as it is assessed: what it has, what it is remembered to have received, and why it cannot be promoted.
+//! Assesses one surveyed site: its transactions, the transactions that earlier surveys saw it receive, and why it
+//! cannot be promoted.
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{Consent, SurveyAnswer, Surveyed, SurveyedSite};
+use bloodraven_types::enums::{RecoveryState, Unpromotable};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
-use bloodraven_types::words::{RecoveryState, Unpromotable};
 use bloodraven_types::{Group, ServerUuid, SiteRole};
 
 use crate::fitness::{self, code};
-use crate::reclone;
+use crate::repair::reclone;
 
-/// The longest set that the status repeats, in bytes; a longer one is told by its count (report B07).
-pub(super) const LONGEST_SET: usize = 16 * 1024;
+/// The longest GTID set that the status includes, in bytes. A longer set is reported by its count only (report B07).
+pub(super) const MAX_GTID_SET_BYTES: usize = 16 * 1024;
 
-/// One site as it is assessed.
+/// The assessment of one surveyed site.
 pub(super) struct Assessment<'a> {
     pub(super) site: &'a SurveyedSite,
-    /// Received or executed; nothing when it did not answer or cannot be read.
+    /// The received or executed transactions. `None` if the site did not respond or its GTID sets are unusable.
     pub(super) all: Option<GtidSet>,
     pub(super) executed: GtidSet,
     pub(super) server_uuid: Option<ServerUuid>,
-    /// What this look and the earlier ones of the emergency tell of what it has received.
+    /// The received transactions that this survey and the earlier surveys of the run have seen.
     pub(super) remembered: Remembered,
     pub(super) reason: Option<Unpromotable>,
     pub(super) detail: Option<String>,
-    /// Whether it could be promoted, but for the group's data that it lacks: only an administrator decides that (report B14).
+    /// Whether missing data is the only obstacle to promotion. Only an administrator can accept that loss (report B14).
     pub(super) is_outdated: bool,
-    /// The problems that its settings show, and those that the status remembers.
+    /// The problems found in the site's settings, merged with those recorded in the status.
     pub(super) problems: Vec<SiteProblem>,
 }
 
-/// The problem that keeps an emergency failover from promoting a site. The promoter starts a stopped event scheduler, and resets a channel
-/// that it could not have moved.
+/// The problem that keeps an emergency failover from promoting a site. The promoter starts a stopped event scheduler,
+/// and resets a channel that it could not have moved.
 pub fn obstacle_to_promotion(problems: &[SiteProblem]) -> Option<&SiteProblem> {
     let is_repaired =
         |problem: &SiteProblem| [code::EVENT_SCHEDULER_OFF, code::UNSUPPORTED_CHANNEL].contains(&problem.code.as_str());
@@ -40,7 +41,8 @@ pub fn obstacle_to_promotion(problems: &[SiteProblem]) -> Option<&SiteProblem> {
     obstacles.min_by_key(|problem| can_be_overruled(problem))
 }
 
-/// An administrator may accept missing data, but not a primary without a guard. A pause or an UNTIL condition is theirs to end.
+/// An administrator may accept missing data, but not a primary without a guard. A pause or an `UNTIL` condition must be
+/// removed first.
 fn can_be_overruled(problem: &SiteProblem) -> bool {
     ![
         code::GUARD_NOT_RUNNING,
@@ -53,12 +55,12 @@ fn can_be_overruled(problem: &SiteProblem) -> bool {
 }
 
 impl Assessment<'_> {
-    /// Whether the target may fetch transactions from it.
+    /// Whether the target may fetch transactions from this site.
     pub(super) fn is_donor(&self) -> bool {
         fitness::obstacle(&self.problems, SiteJob::Donor).is_none()
     }
 
-    /// Whether its applier has stopped before the end of what it has received.
+    /// Whether the site's applier failed before it applied all received transactions.
     pub(super) fn cannot_apply(&self) -> bool {
         let has_failed = matches!(
             &self.site.answer,
@@ -128,7 +130,7 @@ fn assess<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Assessmen
         (SiteRole::DisasterRecovery | SiteRole::ReadOnly, _, _) => Some(Unpromotable::Role),
         (SiteRole::PrimaryCandidate, true, _) => Some(Unpromotable::Writable),
         (SiteRole::PrimaryCandidate, false, Some(reason)) => Some(reason),
-        (SiteRole::PrimaryCandidate, false, None) => consent(&site.consent, stopped, &mut assessment.detail),
+        (SiteRole::PrimaryCandidate, false, None) => check_consent(&site.consent, stopped, &mut assessment.detail),
     };
     if assessment.reason.is_none()
         && let Some(problem) = obstacle_to_promotion(&assessment.problems)
@@ -142,7 +144,7 @@ fn assess<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Assessmen
         assessment.detail = Some(format!("{}: {}", problem.code, problem.message));
     }
     if assessment.reason.is_none()
-        && let Some(detail) = outdated(group, &assessment)
+        && let Some(detail) = describe_missing_data(group, &assessment)
     {
         assessment.reason = Some(Unpromotable::Recloning);
         assessment.detail = Some(detail);
@@ -151,8 +153,8 @@ fn assess<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Assessmen
     assessment
 }
 
-/// What a site lacks that could not follow the lost primary any more: a part of the group's data that may be days old.
-fn outdated(group: &Group, assessment: &Assessment<'_>) -> Option<String> {
+/// Describes the data missing on a site that could no longer replicate from the lost primary. The gap may be days old.
+fn describe_missing_data(group: &Group, assessment: &Assessment<'_>) -> Option<String> {
     let name = &assessment.site.site;
     let run = group.status.emergency.as_deref();
     let is_source = run.is_some_and(|run| run.source_site.as_ref() == Some(name));
@@ -164,20 +166,20 @@ fn outdated(group: &Group, assessment: &Assessment<'_>) -> Option<String> {
     let primary = run.and_then(|run| run.source_gtid_set.as_deref()?.parse::<GtidSet>().ok());
     let lacks = primary.unwrap_or_default().subtract(assessment.all.as_ref()?);
     let what = match lacks.count() {
-        0 => "a part of the group's data".to_owned(),
-        _ => format!("{} of the lost primary", counted(&lacks)),
+        0 => "part of the group's data".to_owned(),
+        _ => format!("{} from the lost primary", describe_transactions(&lacks)),
     };
     let state = RecoveryState::NeedsReclone;
     Some(format!(
-        "it could not follow the primary any more ({state}), and lacks {what}"
+        "the site could no longer replicate from the primary ({state}) and lacks {what}"
     ))
 }
 
-fn consent(consent: &Consent, stopped: bool, detail: &mut Option<String>) -> Option<Unpromotable> {
+fn check_consent(consent: &Consent, stopped: bool, detail: &mut Option<String>) -> Option<Unpromotable> {
     match consent {
         Consent::Given { promise_left } if !stopped && !promise_left.get().is_zero() => {
             *detail = Some(format!(
-                "its last promise to the old primary runs for another {promise_left}"
+                "its last failsafe promise to the former primary expires in {promise_left}"
             ));
             Some(Unpromotable::PromiseRunning)
         }
@@ -189,11 +191,11 @@ fn consent(consent: &Consent, stopped: bool, detail: &mut Option<String>) -> Opt
     }
 }
 
-pub(super) fn counted(set: &GtidSet) -> String {
+pub(super) fn describe_transactions(set: &GtidSet) -> String {
     let text = set.to_string();
     match set.count() {
-        0 => "transactions that cannot be read".to_owned(),
-        count if text.len() > LONGEST_SET => format!("{count} transactions"),
+        0 => "an unknown number of transactions".to_owned(),
+        count if text.len() > MAX_GTID_SET_BYTES => format!("{count} transactions"),
         count => format!("{count} transactions ({text})"),
     }
 }
@@ -202,17 +204,18 @@ pub(super) fn union<'a>(sets: impl Iterator<Item = &'a GtidSet>) -> GtidSet {
     sets.fold(GtidSet::new(), |all, set| all.union(set))
 }
 
-/// What the looks of an emergency tell of what one site has received.
+/// The transactions that one site was seen to receive, across all surveys of an emergency failover.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Remembered {
-    /// Received and not seen applied, at any look at which its receiver had heard of a source; nothing before the first such look.
+    /// Transactions that were received but not seen applied, from every survey at which the receiver had reached a
+    /// source. `None` before the first such survey.
     pub(super) unapplied: Option<GtidSet>,
-    /// What of that an answer of now lacks: its server has started anew.
+    /// The part of `unapplied` that the current response lacks because the server restarted.
     pub(super) missing: GtidSet,
 }
 
 impl Remembered {
-    /// What the record remembers of the site, and what this look adds.
+    /// Combines the recorded transactions of the site with those of the current survey.
     fn of(group: &Group, assessment: &Assessment<'_>) -> Self {
         let run = group.status.emergency.as_deref();
         let earlier = run.and_then(|run| run.candidates.iter().find(|known| known.name == assessment.site.site));
@@ -226,7 +229,7 @@ impl Remembered {
             };
         };
         let missing = before.as_ref().map(|before| before.subtract(all)).unwrap_or_default();
-        // A server without a single transaction has nothing to remember, whatever it has heard.
+        // A server with no transactions has nothing to remember, even if its receiver has reached a source.
         let heard = matches!(
             assessment.site.answer,
             SurveyAnswer::Answered { heard_source: true, .. }
@@ -242,7 +245,7 @@ impl Remembered {
         }
     }
 
-    /// As the record keeps it.
+    /// The unapplied transactions, formatted for the status.
     pub(super) fn to_text(&self) -> Option<String> {
         self.unapplied.as_ref().map(GtidSet::to_string)
     }

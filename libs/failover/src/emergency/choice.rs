@@ -1,55 +1,60 @@
-//! Which candidate an emergency promotes: the most complete one by what it has received or executed, then
-//! `splitBrainPolicy.sitePriorities`, then the order of the spec. Between histories that have parted only an administrator chooses, and a
-//! transaction that some server is known to have is not left behind without being named.
+//! Selects the candidate that an emergency failover promotes.
+//!
+//! The candidate with the most complete set of received or executed transactions wins. Ties are broken by
+//! `splitBrainPolicy.sitePriorities`, then by the order in the spec. Only an administrator chooses between diverged
+//! histories, and every transaction that is known to be left behind is reported.
 
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{CandidateStatus, EmergencyFailover, EmergencyWaiting, SurveyAnswer, Surveyed};
-use bloodraven_types::words::{EmergencyCause, EmergencyWaitReason, Unpromotable};
+use bloodraven_types::enums::{EmergencyCause, EmergencyWaitReason, Unpromotable};
 use bloodraven_types::{Group, ServerUuid, SiteName, SiteRole};
 
-use super::assessment::{Assessment, LONGEST_SET, assess_all, counted, union};
+use super::assessment::{Assessment, MAX_GTID_SET_BYTES, assess_all, describe_transactions, union};
 use super::known;
+use crate::durability;
 use crate::fitness::{self, code};
-use crate::{durability, history};
+use crate::status::history;
 
-/// A site that loses its lease within this time after it was opened will most likely do so again.
-const SHORTLY: Duration = Duration::from_secs(60);
+/// A site that loses its lease this soon after its promotion will probably lose the lease again.
+const REPEATED_LOSS_WINDOW: Duration = Duration::from_secs(60);
 
-/// What the survey comes to.
+/// The decision made from a survey.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Choice {
-    /// This site.
+    /// Promote this site.
     Promote {
-        /// Its name.
+        /// The target site.
         site: SiteName,
-        /// Its server.
+        /// The target's server.
         server_uuid: ServerUuid,
-        /// Everything that it has received or executed: all of it is applied before it is detached.
+        /// The transactions that the target must apply before it is detached, including all that it has received.
         goal: GtidSet,
-        /// Whether it has applied all of that already.
+        /// Whether the target has already applied `goal`.
         applied: bool,
-        /// The site that has the part of it which has not reached this one.
+        /// The site from which the target fetches the part of `goal` that it lacks.
         from: Option<SiteName>,
-        /// What other servers that answered have, and it has not: left behind.
+        /// Transactions that other servers are known to have and that the target will not get.
         left_behind: GtidSet,
     },
-    /// None yet.
+    /// No site can be promoted yet.
     Wait(EmergencyWaiting),
 }
 
-/// The choice, and what it was made from.
+/// The choice, and the assessments that led to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selection {
-    /// What the survey comes to.
+    /// The decision.
     pub choice: Choice,
-    /// What it says of each site.
+    /// The assessment of each site.
     pub candidates: Vec<CandidateStatus>,
 }
 
-/// Weighs a survey. `stopped` says that promises to the old primary need not be waited for any more; `named` is an administrator's choice,
-/// which settles what may be left behind but never which site may be promoted.
+/// Chooses a target from a survey.
+///
+/// `stopped` means that promises to the former primary no longer have to expire first. `named` is an administrator's
+/// choice: it accepts data loss, but never makes an ineligible site eligible.
 pub fn choose(group: &Group, surveyed: &Surveyed, stopped: bool, named: Option<&SiteName>) -> Selection {
     let assessments = assess_all(group, surveyed, stopped);
     let choice = decide(group, &assessments, named);
@@ -67,7 +72,7 @@ pub fn choose(group: &Group, surveyed: &Surveyed, stopped: bool, named: Option<&
 fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName>) -> Choice {
     let writable = names(assessments.iter().filter(|assessment| is_writable(assessment)));
     if !writable.is_empty() {
-        let detail = format!("no site is promoted beside one that takes writes: {writable}");
+        let detail = format!("cannot promote a site while another site is writable: {writable}");
         return wait(EmergencyWaitReason::SiteWritable, detail);
     }
     let mut eligible: Vec<(&Assessment<'_>, &GtidSet)> = assessments
@@ -83,9 +88,10 @@ fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName
     if eligible.is_empty() && by_name.is_none() {
         return no_candidate(group, assessments);
     }
-    // A primary whose commits hung has the most transactions, and would hang again. It keeps its role only if no other site can commit.
+    // A primary whose commits hung has the most transactions, and would hang again. It keeps its role only if no other
+    // site can commit.
     let can_commit = |assessment: &Assessment<'_>| {
-        !is_blocked_source(group, assessment) && lacks_ackers(group, assessments, assessment).is_none()
+        !is_blocked_source(group, assessment) && describe_missing_ackers(group, assessments, assessment).is_none()
     };
     if eligible.iter().any(|(assessment, _)| can_commit(assessment)) {
         eligible.retain(|(assessment, _)| !is_blocked_source(group, assessment));
@@ -94,7 +100,12 @@ fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName
         Some(chosen) => chosen,
         None => match most_complete(group, &eligible) {
             Ok(best) => best,
-            Err(()) => return wait(EmergencyWaitReason::IncomparableCandidates, parted(assessments)),
+            Err(()) => {
+                return wait(
+                    EmergencyWaitReason::IncomparableCandidates,
+                    describe_divergence(assessments),
+                );
+            }
         },
     };
     if by_name.is_none()
@@ -102,12 +113,12 @@ fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName
     {
         return Choice::Wait(waiting);
     }
-    // What could not be had once is left behind by who chooses a site then.
+    // If a fetch has already failed, an administrator's choice leaves those transactions behind.
     let run = group.status.emergency.as_deref();
     let was_tried = run.is_some_and(|run| run.wait_reason == Some(EmergencyWaitReason::RelayNotApplied));
     let rest = match by_name {
         Some(_) if was_tried => None,
-        Some(_) | None => known::rest(group, assessments, set),
+        Some(_) | None => known::find_donor(group, assessments, set),
     };
     let reached = match &rest {
         Some((_, more)) => set.union(more),
@@ -116,7 +127,8 @@ fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName
     if by_name.is_none()
         && let Some(waiting) = avoidable_loss(group, assessments, best, &reached)
     {
-        // The reason records the failed fetch. With another one it would be repeated, and the advice would show only between attempts.
+        // This wait reason records the failed fetch. Replacing it would repeat the fetch, and the advice would only be
+        // visible between attempts.
         let reason = if was_tried {
             EmergencyWaitReason::RelayNotApplied
         } else {
@@ -128,8 +140,8 @@ fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName
         let supplier = rest
             .as_ref()
             .and_then(|(from, _)| assessments.iter().find(|assessment| assessment.site.site == *from));
-        let loss = known::unobtainable(group, assessments, &reached)
-            .or_else(|| too_stale(group, supplier.unwrap_or(best), &reached));
+        let loss = known::describe_unfetchable(group, assessments, &reached)
+            .or_else(|| describe_excess_loss(group, supplier.unwrap_or(best), &reached));
         if let Some(loss) = loss {
             return wait(
                 EmergencyWaitReason::IncomparableCandidates,
@@ -168,10 +180,10 @@ fn choose_advice(group: &Group, site: &Assessment<'_>) -> String {
     )
 }
 
-/// Under `SemiSync`: acknowledged writes may be missing, or the new primary could not commit.
+/// The reason to wait under `SemiSync`: acknowledged writes may be missing, or the new primary could not commit.
 fn unsafe_to_commit(group: &Group, assessments: &[Assessment<'_>], best: &Assessment<'_>) -> Option<EmergencyWaiting> {
-    let unheard = known::unheard(group, assessments, &best.site.site).map(|waiting| waiting.detail);
-    let detail = match (unheard, lacks_ackers(group, assessments, best)) {
+    let unheard = known::check_acker_coverage(group, assessments, &best.site.site).map(|waiting| waiting.detail);
+    let detail = match (unheard, describe_missing_ackers(group, assessments, best)) {
         (None, None) => return None,
         (Some(unheard), None) => format!("{unheard}; {}", choose_advice(group, best)),
         (None, Some(lacking)) => format!("{lacking}; repair a site, or {}", durability::async_advice(group)),
@@ -187,9 +199,9 @@ fn unsafe_to_commit(group: &Group, assessments: &[Assessment<'_>], best: &Assess
     })
 }
 
-/// Why no commit could succeed on `target` after its promotion. A former primary may be reopened regardless: that moves no role, and its
-/// replicas can follow it when they return.
-fn lacks_ackers(group: &Group, assessments: &[Assessment<'_>], target: &Assessment<'_>) -> Option<String> {
+/// Explains why no commit could succeed on `target` after its promotion. A former primary is exempt: making it writable
+/// again does not move the role, and its replicas can reconnect when they return.
+fn describe_missing_ackers(group: &Group, assessments: &[Assessment<'_>], target: &Assessment<'_>) -> Option<String> {
     let wait_count = durability::wait_count(&group.spec)?;
     if group.status.emergency.as_deref()?.source_site.as_ref() == Some(&target.site.site) {
         return None;
@@ -224,28 +236,31 @@ fn lacks_ackers(group: &Group, assessments: &[Assessment<'_>], target: &Assessme
     let obstacles: Vec<String> = others.clone().filter_map(obstacle).collect();
     let available = others.count() - obstacles.len();
     (available < wait_count as usize).then(|| {
-format!(
-"no commit could succeed on \"{}\": it needs {wait_count} acknowledgements and {available} sites can give one ({})",
-target.site.site,
-obstacles.join("; ")
-)
-})
+        format!(
+            "no commit could succeed on \"{}\": it needs {wait_count} acknowledgements and only {available} sites can \
+             acknowledge ({})",
+            target.site.site,
+            obstacles.join("; ")
+        )
+    })
 }
 
-/// The loss, if it is more than `spec.replication.maxDataLossSeconds` allows. `freshest` is the site whose transactions the target ends up with.
-fn too_stale(group: &Group, freshest: &Assessment<'_>, goal: &GtidSet) -> Option<String> {
+/// Describes the data loss if it exceeds `spec.replication.maxDataLossSeconds`. `freshest` is the site whose
+/// transactions the target ends up with.
+fn describe_excess_loss(group: &Group, freshest: &Assessment<'_>, goal: &GtidSet) -> Option<String> {
     let limit = group.spec.replication.max_data_loss_seconds?;
     let lost = known::at_source(group, group.status.emergency.as_deref()?).subtract(goal);
     let is_stale = limit == 0 || fitness::has(&freshest.problems, code::STALE);
     (is_stale && !lost.is_empty()).then(|| {
-format!(
-"the best candidate lacks {} of the lost primary, more than {limit} s of writes (spec.replication.maxDataLossSeconds)",
-counted(&lost)
-)
-})
+        format!(
+            "the best candidate lacks {} from the lost primary, more than {limit} s of writes \
+             (spec.replication.maxDataLossSeconds)",
+            describe_transactions(&lost)
+        )
+    })
 }
 
-/// The first by preference among those that have everything that any of them has.
+/// The most preferred of the candidates whose GTID set contains those of all the others.
 fn most_complete<'a, 'b>(
     group: &Group,
     eligible: &[(&'a Assessment<'b>, &'a GtidSet)],
@@ -259,16 +274,18 @@ fn most_complete<'a, 'b>(
         .ok_or(())
 }
 
-/// A primary that is only read-only keeps its role between equals, unless an emergency has opened it a moment ago: it could not keep the
-/// write lease, and would lose it again and again. A site that cannot apply what it has received, or that was tried just now in vain, comes last.
-/// Else the place in `sitePriorities`, after those the place in the spec.
+/// The sort key for equally complete candidates; the lowest wins.
+///
+/// A primary that is merely read-only keeps its role, unless an emergency failover has just promoted it: then it could
+/// not keep the write lease, and would lose it repeatedly. A site that cannot apply its relay log, or whose last
+/// attempt failed, ranks last. Remaining ties are broken by `sitePriorities`, then by the order in the spec.
 fn preference(group: &Group, assessment: &Assessment<'_>) -> (u8, usize, usize) {
     let (run, site) = (group.status.emergency.as_deref(), &assessment.site.site);
     let rank = match run {
         _ if assessment.cannot_apply() => 3,
-        Some(run) if was_in_vain(run, site) => 3,
+        Some(run) if has_failed_attempt(run, site) => 3,
         Some(run) if was_too_slow(run, assessment) => 3,
-        Some(run) if was_just_opened(group, run, site) => 2,
+        Some(run) if was_just_promoted(group, run, site) => 2,
         Some(run) if run.cause == EmergencyCause::NoWriter && run.source_site.as_ref() == Some(site) => 0,
         Some(_) | None => 1,
     };
@@ -287,27 +304,29 @@ fn preference(group: &Group, assessment: &Assessment<'_>) -> (u8, usize, usize) 
     )
 }
 
-/// Whether the emergency before this one has opened this site so shortly before. After a planned failover a restart is the likelier cause.
-pub fn was_just_opened(group: &Group, run: &EmergencyFailover, site: &SiteName) -> bool {
+/// Whether the previous emergency failover promoted this site shortly before `run` started. A planned failover does not
+/// count, because a restart is then the more likely cause.
+pub fn was_just_promoted(group: &Group, run: &EmergencyFailover, site: &SiteName) -> bool {
     let Ok(Some(last)) = history::failover_record(group) else {
         return false;
     };
     let was_planned = group.run().is_some_and(|planned| history::is_own(planned, &last));
-    last.target == *site && !was_planned && run.start_time < last.time.after(SHORTLY)
+    last.target == *site && !was_planned && run.start_time < last.time.after(REPEATED_LOSS_WINDOW)
 }
 
-/// Whether this site was chosen last, and the promoter could not reach it, or it could not get or apply everything. Its survey gave every other
-/// site a reason.
-fn was_in_vain(run: &EmergencyFailover, site: &SiteName) -> bool {
+/// Whether this site was the last target, and was unreachable for the promoter or failed to fetch or apply its
+/// transactions. The last target is the only candidate to which the survey gave no reason.
+fn has_failed_attempt(run: &EmergencyFailover, site: &SiteName) -> bool {
     let tried = |candidate: &CandidateStatus| candidate.name == *site && candidate.reason.is_none();
-    let in_vain = matches!(
+    let has_failed = matches!(
         run.wait_reason,
         Some(EmergencyWaitReason::TargetUnreachable | EmergencyWaitReason::RelayNotApplied)
     );
-    in_vain && run.candidates.iter().any(tried)
+    has_failed && run.candidates.iter().any(tried)
 }
 
-/// Whether this site was chosen last and still has transactions to apply. A candidate that has applied them all can be promoted at once.
+/// Whether this site was chosen last and still has transactions to apply. A candidate that has applied them all can be
+/// promoted at once.
 fn was_too_slow(run: &EmergencyFailover, assessment: &Assessment<'_>) -> bool {
     let tried = |candidate: &CandidateStatus| candidate.name == assessment.site.site && candidate.reason.is_none();
     run.wait_reason == Some(EmergencyWaitReason::TargetChanged)
@@ -318,8 +337,9 @@ fn was_too_slow(run: &EmergencyFailover, assessment: &Assessment<'_>) -> bool {
             .is_some_and(|all| !assessment.executed.contains(all))
 }
 
-/// A candidate that answers but cannot be promoted now may have what the best one has not: then it is waited for, with the
-/// loss named. What only a site has that is never promoted cannot be had by waiting.
+/// Waits, and reports the potential loss, if a candidate that responds but cannot be promoted yet may have transactions
+/// that the best candidate lacks. Sites that are never promoted are ignored, because waiting would not recover their
+/// transactions.
 fn avoidable_loss(
     group: &Group,
     assessments: &[Assessment<'_>],
@@ -346,9 +366,9 @@ fn avoidable_loss(
         }
         let why = assessment.detail.as_deref().unwrap_or("it cannot be promoted now");
         let detail = format!(
-            "\"{}\" has {} that \"{}\" has not, and {why}; {}",
+            "\"{}\" has {} that \"{}\" lacks, and {why}; {}",
             assessment.site.site,
-            counted(&lost),
+            describe_transactions(&lost),
             best.site.site,
             choose_advice(group, best)
         );
@@ -365,7 +385,7 @@ fn no_candidate(group: &Group, assessments: &[Assessment<'_>]) -> Choice {
                 Some(Unpromotable::ConsentMissing | Unpromotable::PromiseRunning)
             )
         })
-        .map(told)
+        .map(describe_obstacle)
         .collect();
     if !unwilling.is_empty() {
         return wait(EmergencyWaitReason::ConsentMissing, unwilling.join("; "));
@@ -373,11 +393,11 @@ fn no_candidate(group: &Group, assessments: &[Assessment<'_>]) -> Choice {
     let outdated: Vec<String> = assessments
         .iter()
         .filter(|assessment| assessment.is_outdated)
-        .map(told)
+        .map(describe_obstacle)
         .collect();
     if let Some(first) = assessments.iter().find(|assessment| assessment.is_outdated) {
         let detail = format!(
-            "a human must accept what the site lacks: {}; {}",
+            "an administrator must accept the data loss: {}; {}",
             outdated.join("; "),
             choose_advice(group, first)
         );
@@ -386,39 +406,43 @@ fn no_candidate(group: &Group, assessments: &[Assessment<'_>]) -> Choice {
     let reasons: Vec<String> = assessments
         .iter()
         .filter(|assessment| assessment.site.role == SiteRole::PrimaryCandidate)
-        .map(told)
+        .map(describe_obstacle)
         .collect();
     wait(EmergencyWaitReason::NoCandidate, reasons.join("; "))
 }
 
-fn told(assessment: &Assessment<'_>) -> String {
-    let reason = assessment.reason.map_or("nothing is known of it", Unpromotable::as_str);
+fn describe_obstacle(assessment: &Assessment<'_>) -> String {
+    let reason = assessment.reason.map_or("state unknown", Unpromotable::as_str);
     match &assessment.detail {
         Some(detail) => format!("\"{}\": {reason}: {detail}", assessment.site.site),
         None => format!("\"{}\": {reason}", assessment.site.site),
     }
 }
 
-/// Every site that answered, with exactly what no other one has (report B11).
-fn parted(assessments: &[Assessment<'_>]) -> String {
+/// Lists every site that responded, with the exact transactions that no other site has (report B11).
+fn describe_divergence(assessments: &[Assessment<'_>]) -> String {
     let sites: Vec<String> = assessments
         .iter()
         .filter(|assessment| assessment.all.is_some())
         .map(|assessment| {
             let extra = extra(assessment, assessments);
             if extra.is_empty() {
-                return format!("\"{}\" has nothing of its own", assessment.site.site);
+                return format!("\"{}\" has no unique transactions", assessment.site.site);
             }
-            format!("\"{}\" alone has {}", assessment.site.site, counted(&extra))
+            format!(
+                "only \"{}\" has {}",
+                assessment.site.site,
+                describe_transactions(&extra)
+            )
         })
         .collect();
     format!(
-        "the histories have parted and a human must choose one: {}",
+        "the GTID histories have diverged and an administrator must choose a site: {}",
         sites.join("; ")
     )
 }
 
-/// What a site has and no other site that answered.
+/// The transactions that this site has and all other responding sites lack.
 fn extra(assessment: &Assessment<'_>, assessments: &[Assessment<'_>]) -> GtidSet {
     let others = assessments
         .iter()
@@ -459,7 +483,7 @@ fn status(
         name: assessment.site.site.clone(),
         server_uuid: assessment.server_uuid,
         transaction_count: assessment.all.as_ref().map(count),
-        extra_gtid: (!extra.is_empty() && text.len() <= LONGEST_SET).then_some(text),
+        extra_gtid: (!extra.is_empty() && text.len() <= MAX_GTID_SET_BYTES).then_some(text),
         extra_transaction_count: (!extra.is_empty()).then(|| count(&extra)),
         reason: match chosen {
             Some(chosen) if *chosen == assessment.site.site => None,
@@ -467,7 +491,7 @@ fn status(
         },
         detail: assessment.detail.clone(),
         unapplied_gtid: assessment.remembered.to_text(),
-        source_delay_seconds: crate::recovery::delay_before_failover(group, &assessment.site.site)
+        source_delay_seconds: crate::repair::rejoin::delay_before_failover(group, &assessment.site.site)
             .or(assessment.site.source_delay_seconds),
     }
 }

@@ -1,4 +1,5 @@
-//! `Surveying` and `DrainingRelay`: who is promoted, and that nothing that it has received is thrown away for it.
+//! The `Surveying` and `DrainingRelay` phases: choose the target, and apply its relay log so that the promotion
+//! discards no received transaction.
 
 use std::time::Duration;
 
@@ -9,24 +10,24 @@ use bloodraven_types::emergency::{
     CandidateStatus, DrainRelay, EmergencyFailover, EmergencyWaiting, RelayDrain, RelayDrained, RelayNotDrained,
     SurveyCandidates, Surveyed,
 };
+use bloodraven_types::enums::{EmergencyOutcome, EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::record::Promotion;
-use bloodraven_types::words::{EmergencyOutcome, EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
 use bloodraven_types::{EventReason, Group, ServerUuid, SiteName, StepState, Timestamp};
 
 use super::choice::{self, Choice};
 use super::known;
-use super::record::{advance, end, event, not_waiting, waiting as wait_on};
+use super::record::{advance, clear_wait, end, event, waiting as wait_on};
 use crate::step::Verdict;
 
-/// How long a site may take writes, against the revoked lease, before the emergency leaves it to split-brain handling: its
-/// sidecar fences it within a lease, and its guard soon after.
-const WRITABLE_PATIENCE: Duration = Duration::from_secs(30);
+/// How long a site may stay writable despite the revoked lease before the emergency failover leaves it to split-brain
+/// handling. Its sidecar should fence it within one lease duration, and its guard soon after.
+const WRITABLE_SITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a target applies its relay log before a candidate without its sidecar's consent is surveyed again.
-const RECONSIDER_AFTER: Duration = Duration::from_secs(5);
+const RECONSIDER_DELAY: Duration = Duration::from_secs(5);
 
-/// What a target is, once it is chosen.
+/// The chosen target. The fields are those of [`Choice::Promote`].
 struct Target {
     site: SiteName,
     server_uuid: ServerUuid,
@@ -55,51 +56,60 @@ pub(super) fn drain_command(run: &EmergencyFailover) -> Option<Command> {
     }))
 }
 
-/// The target has applied what it had received.
-pub(super) fn drained_now(group: &Group, run: &EmergencyFailover, drained: &RelayDrained, now: Timestamp) -> Verdict {
+/// Handles the report that the target has applied its relay log.
+pub(super) fn handle_drained(
+    group: &Group,
+    run: &EmergencyFailover,
+    drained: &RelayDrained,
+    now: Timestamp,
+) -> Verdict {
     if Some(drained.target_server_uuid) != run.target_server_uuid {
-        let detail = format!("server {} answered for the target", drained.target_server_uuid);
+        let detail = format!(
+            "a different server ({}) responded at the target's address",
+            drained.target_server_uuid
+        );
         return survey_again(group, run, EmergencyWaitReason::TargetChanged, &detail, now);
     }
     let mut next = run.clone();
     if let Some(relay) = &mut next.relay {
         relay.completion_time = Some(now);
     }
-    let step = advance(group, intended(next, now));
+    let step = advance(group, record_intent(next, now));
     if drained.killed_sessions.is_empty() {
         return Verdict::Write(step);
     }
     let sessions: Vec<String> = drained.killed_sessions.iter().map(ToString::to_string).collect();
     let message = format!(
         "killed sessions that blocked the replication applier: {}",
-        crate::preflight::listed(&sessions)
+        crate::checks::preflight::listed(&sessions)
     );
     Verdict::Write(event(step, EventReason::EmergencyFailoverWaiting, message))
 }
 
-/// The target is given up when its role in the current spec is no candidate's any more (report B61), and when an administrator has chosen another
-/// site, so that clients do not have to wait for an hour of transactions that are still to be applied.
-pub(super) fn still_draining(group: &Group, run: &EmergencyFailover, now: Timestamp) -> Verdict {
+/// Abandons the target if the current spec no longer makes it a candidate (report B61), or if an administrator has
+/// chosen another site. Otherwise clients might wait an hour for the target to apply its backlog.
+pub(super) fn recheck_target(group: &Group, run: &EmergencyFailover, now: Timestamp) -> Verdict {
     let Some(target) = &run.target_site else {
         return Verdict::nothing();
     };
     match group.site(target).map(|site| site.role) {
         Some(SiteRole::PrimaryCandidate) => match chosen_instead(group, run, target) {
             Some(other) => {
-                let detail = format!("\"{other}\" was chosen, and \"{target}\" is not waited for");
+                let detail = format!("an administrator chose \"{other}\"; no longer waiting for \"{target}\"");
                 survey_again(group, run, EmergencyWaitReason::TargetChanged, &detail, now)
             }
             None => Verdict::nothing(),
         },
         Some(SiteRole::DisasterRecovery | SiteRole::ReadOnly) | None => {
-            let detail = format!("site \"{target}\" is no PrimaryCandidate in the current spec");
+            let detail = format!("site \"{target}\" is not a PrimaryCandidate in the current spec");
             survey_again(group, run, EmergencyWaitReason::TargetChanged, &detail, now)
         }
     }
 }
 
-/// The other candidates to probe after the target has applied its relay log for `waited`, each with whether an administrator chose it. One that
-/// the last survey found unpromotable is reconsidered only after a while: each survey is a status write and an Event.
+/// The other candidates to probe after the target has applied its relay log for `waited`, each with whether an
+/// administrator chose it. One that the last survey found unpromotable is reconsidered only after a while: each survey
+/// is a status write and an Event.
 pub fn rivals(group: &Group, waited: Duration) -> Vec<(&SiteSpec, bool)> {
     let Some(run) = group.status.emergency.as_deref() else {
         return Vec::new();
@@ -113,7 +123,7 @@ pub fn rivals(group: &Group, waited: Duration) -> Vec<(&SiteSpec, bool)> {
         Some(Unpromotable::Silent | Unpromotable::LessPreferred) if !run.commits_blocked => true,
         // A fetch from that site has its own timeout. Interrupting it would only restart it.
         Some(Unpromotable::ConsentMissing | Unpromotable::PromiseRunning) => {
-            waited >= RECONSIDER_AFTER
+            waited >= RECONSIDER_DELAY
                 && run
                     .relay
                     .as_ref()
@@ -140,30 +150,31 @@ pub fn rivals(group: &Group, waited: Duration) -> Vec<(&SiteSpec, bool)> {
         .collect()
 }
 
-/// The site that an administrator has chosen in place of the target, if the last survey lets it be promoted.
+/// The site that an administrator has chosen instead of the target, if the last survey found it promotable.
 fn chosen_instead(group: &Group, run: &EmergencyFailover, target: &SiteName) -> Option<SiteName> {
     let named = chosen_site(group, run).filter(|named| named != target)?;
     let known = run.candidates.iter().find(|candidate| candidate.name == named)?;
     (known.reason == Some(Unpromotable::LessPreferred)).then_some(named)
 }
 
-/// The site that an administrator has chosen for this emergency.
+/// The site that an administrator has chosen for this emergency failover.
 pub fn chosen_site(group: &Group, run: &EmergencyFailover) -> Option<SiteName> {
     let value = group.annotation(EMERGENCY_CHOICE)?;
     annotation::emergency_choice(value, run.run_id)
 }
 
-/// The old writer has stopped: a site that is found promotable is promoted, and while there is none the topology manager surveys again.
-pub(super) fn surveyed_now(group: &Group, run: &EmergencyFailover, surveyed: &Surveyed, now: Timestamp) -> Verdict {
+/// Handles a survey, which is taken after the former primary has stopped. Promotes the chosen site; while there is
+/// none, the topology manager repeats the survey.
+pub(super) fn handle_survey(group: &Group, run: &EmergencyFailover, surveyed: &Surveyed, now: Timestamp) -> Verdict {
     let stopped = run
         .lease
         .as_ref()
         .and_then(|lease| lease.proof.as_ref())
         .is_some_and(bloodraven_types::emergency::StopProof::outweighs_promises);
-    let weighed = choice::choose(group, surveyed, stopped, chosen_site(group, run).as_ref());
+    let selection = choice::choose(group, surveyed, stopped, chosen_site(group, run).as_ref());
     let mut next = run.clone();
-    next.candidates = weighed.candidates;
-    match weighed.choice {
+    next.candidates = selection.candidates;
+    match selection.choice {
         Choice::Promote {
             site,
             server_uuid,
@@ -181,42 +192,45 @@ pub(super) fn surveyed_now(group: &Group, run: &EmergencyFailover, surveyed: &Su
                 from,
                 left_behind,
             };
-            chosen(group, next, target, now)
+            record_target(group, next, target, now)
         }
-        Choice::Wait(told) if is_writable_for_long(run, &told, now) => {
-            let message = format!("{}; the claim is given back", told.detail);
+        Choice::Wait(wait) if is_writable_for_long(run, &wait, now) => {
+            let message = format!("{}; released the claim", wait.detail);
             Verdict::Write(end(group, next, EmergencyOutcome::SiteWritable, &message, now))
         }
-        Choice::Wait(told) => {
-            // Counts of a live server change with each look; alone they are not worth a write. What it could lose is.
-            if told_already(run, &told) && !known::remembers_more(&next.candidates, &run.candidates) {
+        Choice::Wait(wait) => {
+            // A live server's transaction counts change with every survey and do not justify a status write. Newly seen
+            // transactions that the server could lose do.
+            if is_wait_recorded(run, &wait) && !known::has_new_unapplied(&next.candidates, &run.candidates) {
                 next.candidates.clone_from(&run.candidates);
             }
-            wait_on(group, next, &told, now)
+            wait_on(group, next, &wait, now)
         }
     }
 }
 
-fn told_already(run: &EmergencyFailover, told: &EmergencyWaiting) -> bool {
-    run.wait_reason == Some(told.reason) && run.wait_detail.as_deref() == Some(&told.detail)
+fn is_wait_recorded(run: &EmergencyFailover, wait: &EmergencyWaiting) -> bool {
+    run.wait_reason == Some(wait.reason) && run.wait_detail.as_deref() == Some(&wait.detail)
 }
 
-fn is_writable_for_long(run: &EmergencyFailover, told: &EmergencyWaiting, now: Timestamp) -> bool {
-    told.reason == EmergencyWaitReason::SiteWritable
+fn is_writable_for_long(run: &EmergencyFailover, wait: &EmergencyWaiting, now: Timestamp) -> bool {
+    wait.reason == EmergencyWaitReason::SiteWritable
         && run.wait_reason == Some(EmergencyWaitReason::SiteWritable)
-        && run.wait_time.is_some_and(|since| now.since(since) >= WRITABLE_PATIENCE)
+        && run
+            .wait_time
+            .is_some_and(|since| now.since(since) >= WRITABLE_SITE_TIMEOUT)
 }
 
-fn chosen(group: &Group, mut run: EmergencyFailover, target: Target, now: Timestamp) -> Verdict {
+fn record_target(group: &Group, mut run: EmergencyFailover, target: Target, now: Timestamp) -> Verdict {
     run.target_site = Some(target.site.clone());
     run.target_server_uuid = Some(target.server_uuid);
     run.gtid_set = Some(target.goal.to_string());
     run.left_behind = (!target.left_behind.is_empty()).then(|| target.left_behind.to_string());
-    // With enough ackers heard, and no administrator overruling them, the goal holds every acknowledged write.
+    // If enough ackers responded and no administrator overruled them, the goal contains every acknowledged write.
     let is_lossless = run.ackers_heard.is_some() && chosen_site(group, &run).is_none();
     let lost = (!target.left_behind.is_empty()).then(|| {
         format!(
-            "\"{}\" is promoted without {} transactions that other servers have{}: {}",
+            "promoting \"{}\" without {} transactions that other servers have{}: {}",
             target.site,
             target.left_behind.count(),
             if is_lossless {
@@ -228,11 +242,11 @@ fn chosen(group: &Group, mut run: EmergencyFailover, target: Target, now: Timest
         )
     });
     let step = if target.applied {
-        advance(group, intended(run, now))
+        advance(group, record_intent(run, now))
     } else {
-        // A target whose relay log could not be applied before is still waited for: the reason stays until it is.
+        // Keep `RelayNotApplied` as the wait reason until a relay log has been applied.
         if run.wait_reason != Some(EmergencyWaitReason::RelayNotApplied) {
-            not_waiting(&mut run);
+            clear_wait(&mut run);
         }
         run.phase = EmergencyPhase::DrainingRelay;
         run.relay = Some(RelayDrain {
@@ -242,10 +256,10 @@ fn chosen(group: &Group, mut run: EmergencyFailover, target: Target, now: Timest
         });
         run.message = match &target.from {
             Some(from) => format!(
-                "\"{}\" gets from \"{from}\" what only that has of the lost primary",
+                "\"{}\" is fetching missing transactions of the lost primary from \"{from}\"",
                 target.site
             ),
-            None => format!("\"{}\" applies what it has received", target.site),
+            None => format!("\"{}\" is applying its relay log", target.site),
         };
         advance(group, run)
     };
@@ -255,9 +269,9 @@ fn chosen(group: &Group, mut run: EmergencyFailover, target: Target, now: Timest
     })
 }
 
-/// The intent to promote, durable before anything is sent.
-fn intended(mut run: EmergencyFailover, now: Timestamp) -> EmergencyFailover {
-    not_waiting(&mut run);
+/// Records the intent to promote, which must be durable before any statement is sent.
+fn record_intent(mut run: EmergencyFailover, now: Timestamp) -> EmergencyFailover {
+    clear_wait(&mut run);
     run.phase = EmergencyPhase::Promoting;
     run.promotion = run.target_server_uuid.map(|target_server_uuid| Promotion {
         state: StepState::Intended,
@@ -271,7 +285,12 @@ fn intended(mut run: EmergencyFailover, now: Timestamp) -> EmergencyFailover {
     run
 }
 
-pub(super) fn not_drained(group: &Group, run: &EmergencyFailover, not: &RelayNotDrained, now: Timestamp) -> Verdict {
+pub(super) fn handle_not_drained(
+    group: &Group,
+    run: &EmergencyFailover,
+    not: &RelayNotDrained,
+    now: Timestamp,
+) -> Verdict {
     if not.superseded {
         return survey_again(group, run, EmergencyWaitReason::TargetChanged, &not.detail, now);
     }
@@ -284,7 +303,7 @@ pub(super) fn not_drained(group: &Group, run: &EmergencyFailover, not: &RelayNot
     survey_again(group, run, EmergencyWaitReason::RelayNotApplied, &detail, now)
 }
 
-/// Back to the survey, with the reason on the record: the next look decides anew.
+/// Returns to `Surveying` and records the reason. The next survey chooses a target again.
 pub(super) fn survey_again(
     group: &Group,
     run: &EmergencyFailover,
@@ -301,9 +320,9 @@ pub(super) fn survey_again(
     next.ackers_heard = None;
     next.relay = None;
     next.promotion = None;
-    let told = EmergencyWaiting {
+    let wait = EmergencyWaiting {
         reason,
         detail: detail.to_owned(),
     };
-    wait_on(group, next, &told, now)
+    wait_on(group, next, &wait, now)
 }

@@ -1,23 +1,26 @@
-//! What is known of the lost primary's writes: whose answers tell of everything that was acknowledged, and who has what a target lacks.
+//! Tracks the lost primary's writes: which responses cover every acknowledged transaction, and which site has the
+//! transactions that a target lacks.
 //!
-//! A server that starts drops what it had received and not applied. So a site's answer tells of everything that it acknowledged only when
-//! its receiver has heard of a source since that start, and only while nothing is missing that an earlier look has seen there.
+//! A server that restarts discards the transactions that it had received but not applied. A site's response therefore
+//! covers everything it acknowledged only if its receiver has reached a source since the restart, and no transaction
+//! that an earlier survey saw there is missing.
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{AckersHeard, CandidateStatus, EmergencyFailover, EmergencyWaiting, Surveyed};
-use bloodraven_types::words::EmergencyWaitReason;
+use bloodraven_types::enums::EmergencyWaitReason;
 use bloodraven_types::{Group, ServerUuid, SiteName};
 
-use super::assessment::{Assessment, assess_all, counted, union};
-use crate::{durability, fitness, healing};
+use super::assessment::{Assessment, assess_all, describe_transactions, union};
+use crate::planned::follow_up;
+use crate::{durability, fitness};
 
-/// Whether the site's answer tells of everything that it ever acknowledged.
-fn tells_all(assessment: &Assessment<'_>) -> bool {
+/// Whether the site's response includes every transaction that it ever acknowledged.
+fn has_complete_history(assessment: &Assessment<'_>) -> bool {
     assessment.all.is_some() && assessment.remembered.unapplied.is_some() && assessment.remembered.missing.is_empty()
 }
 
-/// Whether a look has seen anything that a server could lose and the record does not say yet.
-pub(super) fn remembers_more(now: &[CandidateStatus], recorded: &[CandidateStatus]) -> bool {
+/// Whether a survey saw unapplied transactions, which a restart would lose, that the status does not record yet.
+pub(super) fn has_new_unapplied(now: &[CandidateStatus], recorded: &[CandidateStatus]) -> bool {
     let set = |candidate: &CandidateStatus| candidate.unapplied_gtid.as_deref()?.parse::<GtidSet>().ok();
     now.iter().any(|candidate| {
         let before = recorded
@@ -28,7 +31,7 @@ pub(super) fn remembers_more(now: &[CandidateStatus], recorded: &[CandidateStatu
     })
 }
 
-/// Everything that any site has, or was seen to have in this emergency.
+/// Every transaction that any site has, or was seen to have during this emergency failover.
 pub(super) fn ever_seen(assessments: &[Assessment<'_>]) -> GtidSet {
     let now = union(assessments.iter().filter_map(|assessment| assessment.all.as_ref()));
     let before = assessments
@@ -37,17 +40,17 @@ pub(super) fn ever_seen(assessments: &[Assessment<'_>]) -> GtidSet {
     now.union(&union(before))
 }
 
-/// The ackers that answered, when everything that was ever acknowledged is in their sets.
+/// The ackers that responded, provided that their GTID sets contain every acknowledged transaction.
 pub(super) fn heard(group: &Group, surveyed: &Surveyed) -> Option<AckersHeard> {
     let run = group.status.emergency.as_deref()?;
     let quorum = durability::revocable(group, run.source_site.as_ref()?, run.source_server_uuid?)?;
     let assessments = assess_all(group, surveyed, true);
-    if gone(group, &assessments).is_some() {
+    if check_committed_present(group, &assessments).is_some() {
         return None;
     }
     let heard: Vec<SiteName> = assessments
         .iter()
-        .filter(|assessment| tells_all(assessment) && quorum.ackers.contains(&assessment.site.site))
+        .filter(|assessment| has_complete_history(assessment) && quorum.ackers.contains(&assessment.site.site))
         .map(|assessment| assessment.site.site.clone())
         .collect();
     (heard.len() >= quorum.needed).then(|| AckersHeard {
@@ -57,7 +60,7 @@ pub(super) fn heard(group: &Group, surveyed: &Surveyed) -> Option<AckersHeard> {
     })
 }
 
-/// What the lost primary was seen to have committed while its commits waited for acknowledgements: all of it was acknowledged.
+/// The transactions that the lost primary was seen to commit while semi-sync was active. All of them were acknowledged.
 pub(super) fn committed(group: &Group) -> GtidSet {
     let set = || {
         durability::wait_count(&group.spec)?;
@@ -69,26 +72,31 @@ pub(super) fn committed(group: &Group) -> GtidSet {
     set().unwrap_or_default()
 }
 
-/// Where no site has that any more, the server that had acknowledged it has started anew since, and the others have never received it.
-fn gone(group: &Group, assessments: &[Assessment<'_>]) -> Option<EmergencyWaiting> {
+/// Waits if no site has some of the [`committed`] transactions. The server that acknowledged them has restarted since,
+/// and the others never received them.
+fn check_committed_present(group: &Group, assessments: &[Assessment<'_>]) -> Option<EmergencyWaiting> {
     let gone = committed(group).subtract(&union(
         assessments.iter().filter_map(|assessment| assessment.all.as_ref()),
     ));
     (!gone.is_empty()).then(|| EmergencyWaiting {
         reason: EmergencyWaitReason::AckersSilent,
         detail: format!(
-            "the primary had committed {}, and no site that answers has that",
-            counted(&gone)
+            "the primary committed {} that no reachable site has",
+            describe_transactions(&gone)
         ),
     })
 }
 
-/// So few ackers tell of everything they acknowledged that some of it may be nowhere else. The old primary itself knows everything, when
-/// it answers (X-ACK-01).
-pub(super) fn unheard(group: &Group, assessments: &[Assessment<'_>], target: &SiteName) -> Option<EmergencyWaiting> {
+/// Waits if so few ackers gave a complete response that an acknowledged transaction may exist nowhere else. A response
+/// from the former primary itself covers all of them (X-ACK-01).
+pub(super) fn check_acker_coverage(
+    group: &Group,
+    assessments: &[Assessment<'_>],
+    target: &SiteName,
+) -> Option<EmergencyWaiting> {
     let run = group.status.emergency.as_deref()?;
     let source = run.source_site.as_ref()?;
-    if let Some(gone) = gone(group, assessments) {
+    if let Some(gone) = check_committed_present(group, assessments) {
         return Some(gone);
     }
     let quorum = durability::quorum(group, source)?;
@@ -96,8 +104,8 @@ pub(super) fn unheard(group: &Group, assessments: &[Assessment<'_>], target: &Si
     let unknown: Vec<String> = quorum
         .ackers
         .iter()
-        .filter(|site| !of(site).is_some_and(tells_all))
-        .map(|site| untold(site, of(site)))
+        .filter(|site| !of(site).is_some_and(has_complete_history))
+        .map(|site| describe_incomplete_acker(site, of(site)))
         .collect();
     let knows_itself = of(source).is_some_and(|assessment| {
         let same = run
@@ -106,15 +114,15 @@ pub(super) fn unheard(group: &Group, assessments: &[Assessment<'_>], target: &Si
         let reaches_target = target == source || assessment.is_donor() && !is_cut_from_replicas(group, run);
         assessment.all.is_some() && same && reaches_target
     });
-    // The role may have gone on from there since, to a site whose writes it does not know.
-    let was_last = healing::last_failover_target(group).is_none_or(|last| last == *source);
+    // The role may since have moved to another site, whose writes the source does not have.
+    let was_last = follow_up::last_failover_target(group).is_none_or(|last| last == *source);
     if (was_last && knows_itself) || quorum.ackers.len() - unknown.len() >= quorum.needed {
         return None;
     }
     Some(EmergencyWaiting {
         reason: EmergencyWaitReason::AckersSilent,
         detail: format!(
-            "writes were acknowledged by {} of {} sites, and it is not known what these had: {}",
+            "writes were acknowledged by {} of {} sites, and the transactions received by these sites are unknown: {}",
             quorum.wait_count,
             quorum.ackers.len(),
             unknown.join(", ")
@@ -122,11 +130,11 @@ pub(super) fn unheard(group: &Group, assessments: &[Assessment<'_>], target: &Si
     })
 }
 
-fn untold(site: &SiteName, assessment: Option<&Assessment<'_>>) -> String {
+fn describe_incomplete_acker(site: &SiteName, assessment: Option<&Assessment<'_>>) -> String {
     match assessment.filter(|assessment| assessment.all.is_some()) {
         Some(assessment) if !assessment.remembered.missing.is_empty() => format!(
-            "{site} (its server has started anew and lacks {} that it had received)",
-            counted(&assessment.remembered.missing)
+            "{site} (its server restarted and lacks {} that it had received)",
+            describe_transactions(&assessment.remembered.missing)
         ),
         Some(_) => format!(
             "{site} (its server or its receiver was restarted and has not reached a source since, so its relay log may be incomplete)"
@@ -135,21 +143,22 @@ fn untold(site: &SiteName, assessment: Option<&Assessment<'_>>) -> String {
     }
 }
 
-/// What `set` lacks of the lost primary's writes and one site has, and which site that is: the target gets it from there.
-pub(super) fn rest(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
-    still_at_source(group, assessments, set)
-        .or_else(|| acknowledged(group, assessments, set))
-        .or_else(|| surviving(group, assessments, set))
+/// The lost primary's transactions that `set` lacks, and the site from which the target can fetch them.
+pub(super) fn find_donor(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
+    missing_from_source(group, assessments, set)
+        .or_else(|| missing_from_ackers(group, assessments, set))
+        .or_else(|| missing_from_replicas(group, assessments, set))
 }
 
-/// Whether the former primary's commits waited for acknowledgements in vain: then no replica can fetch anything from it either.
+/// Whether the former primary's commits were blocked waiting for acknowledgements. If so, no replica can fetch from it
+/// either.
 fn is_cut_from_replicas(group: &Group, run: &EmergencyFailover) -> bool {
     run.commits_blocked && durability::wait_count(&group.spec).is_some()
 }
 
-/// What the old primary itself has, where it answers and has everything that the target has. Left to it when a try at that came to
-/// nothing.
-fn still_at_source(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
+/// The additional transactions of the former primary, if it responds and has everything that the target has. They are
+/// left behind once a fetch has failed.
+fn missing_from_source(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
     let run = group.status.emergency.as_deref()?;
     if run.wait_reason == Some(EmergencyWaitReason::RelayNotApplied) || is_cut_from_replicas(group, run) {
         return None;
@@ -163,7 +172,7 @@ fn still_at_source(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet)
 }
 
 /// The fit acker that has most of the acknowledged transactions that `set` lacks, and those transactions.
-fn acknowledged(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
+fn missing_from_ackers(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
     let donors = only_at_ackers(group, assessments, set)
         .into_iter()
         .filter(|(acker, _)| acker.is_donor());
@@ -186,12 +195,12 @@ fn only_at_ackers<'a, 'b>(
     let Some(quorum) = source.and_then(|source| durability::quorum(group, source)) else {
         return Vec::new();
     };
-    // What a follower wrote itself was never acknowledged. Everything else counts: the primary may have been lost before the topology
-    // manager saw its server, or that it was the primary.
-    let followers = assessments
+    // A replica's errant transactions were never acknowledged. All others count, because the primary may have been lost
+    // before the topology manager saw its server UUID, or saw that it was the primary.
+    let replicas = assessments
         .iter()
         .filter(|assessment| Some(&assessment.site.site) != source);
-    let own: Vec<ServerUuid> = followers.filter_map(|assessment| assessment.server_uuid).collect();
+    let own: Vec<ServerUuid> = replicas.filter_map(|assessment| assessment.server_uuid).collect();
     let lacking = |assessment: &'a Assessment<'b>| {
         let all = assessment.all.clone()?;
         let acknowledged = own.iter().fold(all, |all, own| all.without(own.as_uuid()));
@@ -204,8 +213,8 @@ fn only_at_ackers<'a, 'b>(
     ackers.filter_map(lacking).collect()
 }
 
-/// Acknowledged transactions that `goal` lacks and that only a site has which is unfit to pass them on.
-pub(super) fn unobtainable(group: &Group, assessments: &[Assessment<'_>], goal: &GtidSet) -> Option<String> {
+/// Describes acknowledged transactions that `goal` lacks and that exist only on a site that is unfit as a donor.
+pub(super) fn describe_unfetchable(group: &Group, assessments: &[Assessment<'_>], goal: &GtidSet) -> Option<String> {
     only_at_ackers(group, assessments, goal)
         .into_iter()
         .find_map(|(acker, more)| {
@@ -213,7 +222,7 @@ pub(super) fn unobtainable(group: &Group, assessments: &[Assessment<'_>], goal: 
             Some(format!(
                 "only \"{}\" has {} that clients may have seen committed, and they cannot be fetched from there: {}",
                 acker.site.site,
-                counted(&more),
+                describe_transactions(&more),
                 problem.message
             ))
         })
@@ -239,27 +248,27 @@ pub(super) fn at_source(group: &Group, run: &EmergencyFailover) -> GtidSet {
     sets.fold(GtidSet::new(), |all, set| all.union(&set))
 }
 
-/// Whether the site is known to hold what the primary had not.
-pub fn has_parted(group: &Group, site: &SiteName) -> bool {
+/// Whether the site is known to have errant transactions.
+pub fn has_errant_transactions(group: &Group, site: &SiteName) -> bool {
     let known = group.status.sites.iter().find(|known| known.name == site.as_str());
     known.is_some_and(|known| known.divergent_gtid.is_some())
 }
 
-/// What any other follower still has of the lost primary's own transactions and `set` lacks, where commits wait for no acknowledgement. It
-/// is fetched from one that has no other transactions to give, and left behind when a try at that failed: no client was promised that it
-/// lasts.
-fn surviving(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
+/// Under asynchronous replication: the lost primary's own transactions that another replica has and `set` lacks. They
+/// are fetched only from a replica that would send nothing else. After a failed fetch they are left behind, because no
+/// client was guaranteed that they survive a failover.
+fn missing_from_replicas(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
     let run = group.status.emergency.as_deref()?;
     let primary = run.source_server_uuid?;
     if durability::wait_count(&group.spec).is_some() || run.wait_reason == Some(EmergencyWaitReason::RelayNotApplied) {
         return None;
     }
-    let followers = assessments.iter().filter(|assessment| {
+    let replicas = assessments.iter().filter(|assessment| {
         Some(&assessment.site.site) != run.source_site.as_ref()
-            && !has_parted(group, &assessment.site.site)
+            && !has_errant_transactions(group, &assessment.site.site)
             && assessment.is_donor()
     });
-    let more = followers.map(|assessment| (assessment.site.site.clone(), assessment.executed.subtract(set)));
+    let more = replicas.map(|assessment| (assessment.site.site.clone(), assessment.executed.subtract(set)));
     more.filter(|(_, more)| !more.is_empty() && more.without(primary.as_uuid()).is_empty())
         .max_by_key(|(_, more)| more.count())
 }

@@ -1,4 +1,4 @@
-//! `Promoting` and `Publishing`: from the promotion's intent to the end.
+//! The `Promoting` and `Publishing` phases: from the intent to promote until the run completes.
 
 use std::time::Duration;
 
@@ -7,22 +7,23 @@ use bloodraven_types::command::{Command, PublishAuthority};
 use bloodraven_types::emergency::{
     CandidateNotPromoted, CandidatePromoted, EmergencyFailover, EmergencyWaiting, PrimaryLost, PromoteCandidate,
 };
+use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::fact::Published;
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::FailoverRecord;
 use bloodraven_types::record::DnsPublication;
-use bloodraven_types::words::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::{EventReason, Group, SiteName, StepState, Timestamp, Warning};
 
-use super::assessment::{LONGEST_SET, counted};
+use super::assessment::{MAX_GTID_SET_BYTES, describe_transactions};
 use super::choosing::survey_again;
 use super::known;
-use super::record::{advance, end, event, not_waiting, release, waiting as wait_on};
+use super::record::{advance, clear_wait, end, event, release, waiting as wait_on};
+use crate::fitness;
+use crate::status::{history, roles};
 use crate::step::{Effect, Verdict, Write};
-use crate::{fitness, history, roles};
 
-/// How long publication may take before the run ends without it; the level-triggered publisher goes on.
-const PUBLICATION: Duration = Duration::from_secs(15);
+/// How long publication may take before the run completes without it. The level-triggered publisher keeps trying.
+const PUBLICATION_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) fn promote_command(run: &EmergencyFailover) -> Option<Command> {
     Some(Command::PromoteCandidate(PromoteCandidate {
@@ -43,27 +44,35 @@ pub(super) fn publish_command(run: &EmergencyFailover) -> Option<Command> {
     }))
 }
 
-/// Publication may take its time, but not for ever: the level-triggered publisher goes on without the run.
-pub(super) fn late_publication(group: &Group, run: &EmergencyFailover, now: Timestamp) -> Verdict {
-    // Counted from the failover record, which was written by this clock.
+/// Completes the run if publication has timed out. The level-triggered publisher continues without the run.
+pub(super) fn check_publication_timeout(group: &Group, run: &EmergencyFailover, now: Timestamp) -> Verdict {
+    // Measured from the failover record, whose time comes from the same clock.
     let recorded = group.status.last_failover.as_ref().map(|record| record.time);
-    if recorded.is_some_and(|recorded| now.since(recorded) < PUBLICATION) {
+    if recorded.is_some_and(|recorded| now.since(recorded) < PUBLICATION_TIMEOUT) {
         return Verdict::nothing();
     }
-    let error = format!("the publisher has not answered within {PUBLICATION:?}");
-    published_now(group, run, &unpublished(error, now), now)
+    let error = format!("the publisher did not respond within {PUBLICATION_TIMEOUT:?}");
+    handle_published(group, run, &unpublished(error, now), now)
 }
 
-/// When the new primary is lost, the run ends: the next report of that begins the next emergency.
-pub(super) fn lost_again(group: &Group, run: &EmergencyFailover, lost: &PrimaryLost, now: Timestamp) -> Verdict {
+/// Completes the run if the new primary is lost. The next report of that loss starts another emergency failover.
+pub(super) fn handle_target_lost(
+    group: &Group,
+    run: &EmergencyFailover,
+    lost: &PrimaryLost,
+    now: Timestamp,
+) -> Verdict {
     if lost.source.is_none() || lost.source != run.target_site {
         return Verdict::nothing();
     }
-    let published = unpublished("the site was lost again first".to_owned(), now);
-    published_now(group, run, &published, now)
+    let published = unpublished(
+        "the promoted site was lost before publication completed".to_owned(),
+        now,
+    );
+    handle_published(group, run, &published, now)
 }
 
-/// The publisher has not said what became of the publication.
+/// The result to record when the publisher has not reported one.
 const fn unpublished(error: String, now: Timestamp) -> Published {
     Published {
         dns: Some(StepState::Failed),
@@ -73,8 +82,9 @@ const fn unpublished(error: String, now: Timestamp) -> Published {
     }
 }
 
-/// Confirmed live. One write records the failover, gives the claim back and asks for publication (PF-TOP-01).
-pub(super) fn promoted_now(
+/// Handles a promotion that was confirmed on the live server. A single write records the failover, releases the claim
+/// and requests publication (PF-TOP-01).
+pub(super) fn handle_promoted(
     group: &Group,
     run: &EmergencyFailover,
     promoted: &CandidatePromoted,
@@ -84,14 +94,17 @@ pub(super) fn promoted_now(
         &run.target_site,
         run.target_server_uuid == Some(promoted.target_server_uuid),
     ) else {
-        let told = EmergencyWaiting {
+        let wait = EmergencyWaiting {
             reason: EmergencyWaitReason::TargetChanged,
-            detail: format!("server {} answered for the target", promoted.target_server_uuid),
+            detail: format!(
+                "a different server ({}) responded at the target's address",
+                promoted.target_server_uuid
+            ),
         };
-        return wait_on(group, run.clone(), &told, now);
+        return wait_on(group, run.clone(), &wait, now);
     };
     let mut next = run.clone();
-    not_waiting(&mut next);
+    clear_wait(&mut next);
     next.phase = EmergencyPhase::Publishing;
     if let Some(promotion) = &mut next.promotion {
         promotion.state = StepState::Confirmed;
@@ -102,14 +115,14 @@ pub(super) fn promoted_now(
     let time = last.map_or(now, |last| last.max(now));
     next.message = format!("promoted \"{target}\"");
     let message = match &run.source_site {
-        Some(source) if source == target => format!("\"{target}\" takes writes again ({})", run.cause),
+        Some(source) if source == target => format!("\"{target}\" accepts writes again ({})", run.cause),
         Some(source) => format!("\"{target}\" was promoted in place of \"{source}\" ({})", run.cause),
         None => format!("\"{target}\" was promoted ({})", run.cause),
     };
     let record = FailoverRecord {
         time,
         target: target.clone(),
-        // A site that was seen to take writes after all has not told what it had at first.
+        // A site that was only seen to accept writes has not reported its GTID set at promotion.
         promotion_gtid_executed: Some(promoted.gtid_executed.clone()).filter(|set| !set.is_empty()),
     };
     let loss = record_loss(group, &mut next, promoted);
@@ -143,7 +156,8 @@ fn hidden_loss(group: &Group, target: &SiteName) -> Option<String> {
     ))
 }
 
-/// Records everything that the promoted site is known to lack. Returns the text for an Event, unless the choice has reported all of it.
+/// Records everything that the promoted site is known to lack. Returns the text for an Event, unless the choice has
+/// reported all of it.
 fn record_loss(group: &Group, run: &mut EmergencyFailover, promoted: &CandidatePromoted) -> Option<String> {
     // A site that was only seen to accept writes has not reported its set.
     let executed = run
@@ -157,18 +171,18 @@ fn record_loss(group: &Group, run: &mut EmergencyFailover, promoted: &CandidateP
     if lost.is_empty() {
         return None;
     }
-    run.lost_transaction_count = Some(crate::reclone::count(&lost));
-    run.lost_gtid = Some(lost.to_string()).filter(|text| text.len() <= LONGEST_SET);
+    run.lost_transaction_count = Some(crate::repair::reclone::count(&lost));
+    run.lost_gtid = Some(lost.to_string()).filter(|text| text.len() <= MAX_GTID_SET_BYTES);
     (!left_behind.contains(&lost)).then(|| {
 format!(
 "was promoted without at least {} that the former primary had committed; that server may hold the only copy",
-counted(&lost)
+describe_transactions(&lost)
 )
 })
 }
 
-/// The promoted site did not answer the promoter, and takes writes: it is the primary, which was not recorded yet.
-pub(super) fn promoted_after_all(group: &Group, run: &EmergencyFailover, now: Timestamp) -> Verdict {
+/// Records the promotion of a site that did not respond to the promoter but has since been seen to accept writes.
+pub(super) fn confirm_late_promotion(group: &Group, run: &EmergencyFailover, now: Timestamp) -> Verdict {
     let Some(target_server_uuid) = run.source_server_uuid else {
         return Verdict::nothing();
     };
@@ -180,17 +194,17 @@ pub(super) fn promoted_after_all(group: &Group, run: &EmergencyFailover, now: Ti
         gtid_executed: String::new(),
         confirmation_time: now,
     };
-    promoted_now(group, &promoted, &confirmed, now)
+    handle_promoted(group, &promoted, &confirmed, now)
 }
 
-pub(super) fn not_promoted(
+pub(super) fn handle_not_promoted(
     group: &Group,
     run: &EmergencyFailover,
     not: &CandidateNotPromoted,
     now: Timestamp,
 ) -> Verdict {
     match (not.may_be_writable, not.reason) {
-        // Another program has written the lease since it was revoked: what was proven then no longer holds.
+        // Another controller has written the lease since the revocation, so the earlier proof no longer holds.
         (false, EmergencyWaitReason::LeaseNotGranted) => {
             return revoke_again(group, run, run.source_site.clone(), &not.detail, now);
         }
@@ -198,7 +212,8 @@ pub(super) fn not_promoted(
         (true, _) => {}
     }
     if not.reason == EmergencyWaitReason::TargetUnreachable {
-        // The target may take writes and does not answer: it is the primary that is lost now, with a lease of its own to be ended.
+        // The target is unreachable and may be writable. It now counts as the lost primary, and its own lease must be
+        // revoked.
         let Verdict::Write(mut step) = revoke_again(group, run, run.target_site.clone(), &not.detail, now) else {
             return Verdict::nothing();
         };
@@ -212,14 +227,14 @@ pub(super) fn not_promoted(
         }
         return Verdict::Write(step);
     }
-    let told = EmergencyWaiting {
+    let wait = EmergencyWaiting {
         reason: not.reason,
         detail: not.detail.clone(),
     };
-    wait_on(group, run.clone(), &told, now)
+    wait_on(group, run.clone(), &wait, now)
 }
 
-/// Back to the first step: the lease is revoked anew, and nothing of the last round counts.
+/// Returns to `Revoking`. The lease is revoked again, and all results of the previous attempt are discarded.
 fn revoke_again(
     group: &Group,
     run: &EmergencyFailover,
@@ -233,17 +248,22 @@ fn revoke_again(
     if let Write::Status(status) = &mut step.write
         && let Some(next) = &mut status.emergency
     {
-        not_waiting(next);
+        clear_wait(next);
         next.phase = EmergencyPhase::Revoking;
         next.source_site = source;
         next.lease = None;
         next.candidates = Vec::new();
-        next.message = format!("the lease is revoked once more: {detail}");
+        next.message = format!("revoking the lease again: {detail}");
     }
     Verdict::Write(step)
 }
 
-pub(super) fn published_now(group: &Group, run: &EmergencyFailover, published: &Published, now: Timestamp) -> Verdict {
+pub(super) fn handle_published(
+    group: &Group,
+    run: &EmergencyFailover,
+    published: &Published,
+    now: Timestamp,
+) -> Verdict {
     let mut next = run.clone();
     next.dns = published.dns.map(|state| DnsPublication {
         state,

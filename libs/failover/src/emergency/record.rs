@@ -1,53 +1,53 @@
-//! The record of an emergency: what comes in about it, and the writes that move it on, let it wait and end it.
+//! The record of an emergency failover: its inputs, and the status writes that advance, pause and complete it.
 
 use bloodraven_types::emergency::{
     CandidateNotPromoted, CandidatePromoted, EmergencyFailover, EmergencyResult, EmergencyWaiting, LeaseRevoked,
     PrimaryBack, PrimaryLost, RelayDrained, RelayNotDrained, Surveyed, WriterStopped,
 };
+use bloodraven_types::enums::{EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::fact::{Fact, Published};
 use bloodraven_types::group::ClaimStatus;
-use bloodraven_types::words::{EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::{EventReason, Group, RunId, Timestamp, Warning};
 
-use crate::claim::holds_claim;
+use crate::ownership::claim::holds_claim;
 use crate::step::{Effect, Step, Verdict, Write};
 
-/// What comes in.
+/// An input to the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// The primary is lost; `run_id` is fresh and used only if a run begins.
+    /// The primary is lost. `run_id` is unused so far, and is only needed if a run starts.
     Lost {
         /// The id for a new run.
         run_id: RunId,
-        /// What was seen.
+        /// The evidence of the loss.
         lost: PrimaryLost,
     },
-    /// There is nothing to fail over from.
+    /// The primary is available, so no failover is needed.
     Back(PrimaryBack),
     /// The lease is revoked.
     Revoked(LeaseRevoked),
-    /// The old writer has provably stopped.
+    /// The former primary has provably stopped accepting writes.
     Stopped(WriterStopped),
     /// A step cannot be taken at the moment.
     Waiting(EmergencyWaiting),
-    /// What every site answered.
+    /// The responses of all sites.
     Surveyed(Surveyed),
-    /// The target has applied what it had received.
+    /// The target has applied its relay log.
     Drained(RelayDrained),
-    /// It cannot.
+    /// The target has not applied its relay log.
     NotDrained(RelayNotDrained),
-    /// The target takes writes.
+    /// The target accepts writes.
     Promoted(CandidatePromoted),
-    /// It does not, or that is not known.
+    /// The promotion failed, or its result is unknown.
     NotPromoted(CandidateNotPromoted),
-    /// Publication was tried.
+    /// Publication was attempted.
     Published(Published),
     /// Time has passed, or the object has changed.
     Tick,
 }
 
 impl Input {
-    /// The input that a fact is; nothing for a fact about a planned run.
+    /// Converts a fact to an input. Returns `None` for a fact about a planned failover.
     pub fn from_fact(run_id: RunId, fact: Fact) -> Option<Self> {
         match fact {
             Fact::PrimaryLost(lost) => Some(Self::Lost { run_id, lost }),
@@ -105,11 +105,11 @@ impl Input {
     }
 }
 
-/// An input that the record's phase has no place for. A late or repeated message: dropped, never acted on.
+/// An input that is invalid in the record's phase. It is a late or duplicate message, and is always dropped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("an emergency in phase {phase:?} has no place for {input}")]
+#[error("an emergency failover in phase {phase:?} does not accept {input}")]
 pub struct Illegal {
-    /// The phase; none without a run.
+    /// The phase, or `None` if there is no run.
     pub phase: Option<EmergencyPhase>,
     /// The input's name.
     pub input: &'static str,
@@ -122,7 +122,7 @@ pub(super) fn illegal(run: &EmergencyFailover, input: &Input) -> Illegal {
     }
 }
 
-/// One conditioned status write with the run moved on by one revision.
+/// A conditional status write that stores the run with its next revision.
 pub(super) fn advance(group: &Group, run: EmergencyFailover) -> Step {
     let mut status = group.status.clone();
     status.emergency = Some(Box::new(EmergencyFailover {
@@ -144,14 +144,15 @@ pub(super) fn event(mut step: Step, reason: EventReason, message: impl Into<Stri
     step
 }
 
-/// The run is not waiting for anything but its own next step.
-pub(super) fn not_waiting(run: &mut EmergencyFailover) {
+/// Clears the wait reason.
+pub(super) fn clear_wait(run: &mut EmergencyFailover) {
     run.wait_reason = None;
     run.wait_detail = None;
     run.wait_time = None;
 }
 
-/// Sets the reason of a wait. Whether it is another one, which is worth an Event; a new detail alone is worth a write.
+/// Sets the wait reason, and returns whether it changed. A new reason warrants an Event; a new detail only warrants a
+/// status write.
 fn wait_for(run: &mut EmergencyFailover, reason: EmergencyWaitReason, detail: &str, now: Timestamp) -> bool {
     let other = run.wait_reason != Some(reason);
     if other {
@@ -163,9 +164,9 @@ fn wait_for(run: &mut EmergencyFailover, reason: EmergencyWaitReason, detail: &s
     other
 }
 
-/// The record with a wait in it; nothing when it says just that already.
-pub(super) fn waiting(group: &Group, mut run: EmergencyFailover, told: &EmergencyWaiting, now: Timestamp) -> Verdict {
-    let other = wait_for(&mut run, told.reason, &told.detail, now);
+/// Records a wait. Writes nothing if the record is unchanged.
+pub(super) fn waiting(group: &Group, mut run: EmergencyFailover, wait: &EmergencyWaiting, now: Timestamp) -> Verdict {
+    let other = wait_for(&mut run, wait.reason, &wait.detail, now);
     if group.status.emergency.as_deref() == Some(&run) {
         return Verdict::nothing();
     }
@@ -190,7 +191,7 @@ pub(super) fn end(
     let warnings = warnings(&run);
     let target = run.target_site.clone();
     let duration = now.since(run.start_time);
-    not_waiting(&mut run);
+    clear_wait(&mut run);
     run.phase = EmergencyPhase::Ended;
     run.message = message.to_owned();
     run.result = Some(EmergencyResult {
@@ -227,7 +228,7 @@ fn warnings(run: &EmergencyFailover) -> Vec<Warning> {
         .unwrap_or_default()
 }
 
-/// The claim is free again; its epoch stays, so that the next taking has a larger one.
+/// Releases the claim. The epoch is kept so that the next holder gets a higher one.
 pub(super) fn release(step: &mut Step) {
     if let Write::Status(status) = &mut step.write
         && let Some(claim) = &mut status.claim

@@ -1,13 +1,13 @@
-//! From the claim to the proof that the old writer has stopped.
+//! The `Revoking` and `WaitingForLease` phases: from taking the claim to the proof that the former primary has stopped.
 
 use bloodraven_types::command::Command;
 use bloodraven_types::emergency::{
     EmergencyFailover, EmergencyLease, EmergencyWaiting, EndLease, LeaseRevoked, StopProof, WriterStopped,
 };
-use bloodraven_types::words::{EmergencyPhase, EmergencyWaitReason};
+use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::{Group, Timestamp};
 
-use super::record::{advance, not_waiting, waiting as wait_on};
+use super::record::{advance, clear_wait, waiting as wait_on};
 use crate::step::Verdict;
 
 pub(super) fn command(run: &EmergencyFailover) -> Command {
@@ -17,39 +17,48 @@ pub(super) fn command(run: &EmergencyFailover) -> Command {
     })
 }
 
-/// The topology manager had to revoke the lease once more: its wait begins anew with the duration that this revocation recorded.
+/// Handles a repeated revocation. The topology manager's wait restarts with the duration that this revocation recorded.
 pub(super) fn revoked_again(group: &Group, run: &EmergencyFailover, revoked: &LeaseRevoked, now: Timestamp) -> Verdict {
     let known = run.revoked();
     if known.is_some_and(|known| known.lease_epoch >= revoked.lease_epoch) {
         return Verdict::nothing();
     }
-    revoked_now(group, run, revoked, now)
+    handle_revoked(group, run, revoked, now)
 }
 
-/// Nothing proves yet that the lease's holder has stopped.
-pub(super) fn revoked_now(group: &Group, run: &EmergencyFailover, revoked: &LeaseRevoked, now: Timestamp) -> Verdict {
+/// Records the revocation. There is no proof yet that the lease holder has stopped.
+pub(super) fn handle_revoked(
+    group: &Group,
+    run: &EmergencyFailover,
+    revoked: &LeaseRevoked,
+    now: Timestamp,
+) -> Verdict {
     let mut next = run.clone();
     next.phase = EmergencyPhase::WaitingForLease;
     next.lease = Some(lease(revoked, None));
     name_source(&mut next);
-    let told = EmergencyWaiting {
+    let wait = EmergencyWaiting {
         reason: EmergencyWaitReason::LeaseNotEnded,
         detail: format!(
-            "the lease was revoked at {} and recorded {}; nothing proves yet that its holder has stopped",
+            "the lease was revoked at {} with a recorded duration of {}; waiting for proof that its holder has \
+             stopped",
             revoked.revocation_time, revoked.duration
         ),
     };
-    wait_on(group, next, &told, now)
+    wait_on(group, next, &wait, now)
 }
 
-/// The only way on: from here a candidate may be chosen.
-pub(super) fn stopped_now(group: &Group, run: &EmergencyFailover, stopped: &WriterStopped) -> Verdict {
+/// Records the proof that the former primary has stopped. This is the only transition that allows choosing a candidate.
+pub(super) fn handle_stopped(group: &Group, run: &EmergencyFailover, stopped: &WriterStopped) -> Verdict {
     let mut next = run.clone();
-    not_waiting(&mut next);
+    clear_wait(&mut next);
     next.phase = EmergencyPhase::Surveying;
     next.lease = Some(lease(&stopped.revoked, Some(stopped.proof.clone())));
     name_source(&mut next);
-    next.message = format!("the old writer has stopped: {}", told(&stopped.proof));
+    next.message = format!(
+        "the former primary has stopped accepting writes: {}",
+        describe_proof(&stopped.proof)
+    );
     Verdict::Write(advance(group, next))
 }
 
@@ -63,7 +72,8 @@ fn lease(revoked: &LeaseRevoked, proof: Option<StopProof>) -> EmergencyLease {
     }
 }
 
-/// Where the record does not name the former primary, the lease does: whose acknowledgements count follows from that.
+/// Takes the former primary from the lease if the record does not name one. The source determines whose
+/// acknowledgements count.
 fn name_source(run: &mut EmergencyFailover) {
     let holder = run.lease.as_ref().and_then(|lease| lease.holder.clone());
     if let (None, Some(holder)) = (&run.source_site, holder) {
@@ -72,13 +82,13 @@ fn name_source(run: &mut EmergencyFailover) {
     }
 }
 
-fn told(proof: &StopProof) -> String {
+fn describe_proof(proof: &StopProof) -> String {
     match proof {
         StopProof::LeaseEnded { waited } => {
-            format!("its lease has ended: {waited} have passed since it can have been renewed last")
+            format!("its lease has expired ({waited} since the last possible renewal)")
         }
         StopProof::LeaseReleased => "it released its lease".to_owned(),
-        StopProof::FenceRead { server_uuid } => format!("server {server_uuid} reads super_read_only=ON"),
+        StopProof::FenceRead { server_uuid } => format!("server {server_uuid} reports super_read_only=ON"),
         StopProof::AckersStopped {
             stopped,
             ackers,
@@ -87,6 +97,6 @@ fn told(proof: &StopProof) -> String {
             "{} of {ackers} ackers are stopped and a commit waits for {wait_count}",
             stopped.len()
         ),
-        StopProof::LeaseDisabled => "the group works without a write lease, so nothing proves it".to_owned(),
+        StopProof::LeaseDisabled => "not proven, because the group runs without a write lease".to_owned(),
     }
 }

@@ -1,39 +1,41 @@
-//! Before anything is owned: what stands in the way of an emergency, and the write that takes the claim.
+//! The start of an emergency failover: the conditions that block it, and the write that takes the claim.
 
 use bloodraven_types::emergency::{EmergencyFailover, EmergencyWaiting, LeaseSight, PrimaryLost};
+use bloodraven_types::enums::{EmergencyCause, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::group::{ClaimKind, GroupStatus, SiteSpec};
-use bloodraven_types::words::{EmergencyCause, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::{
     Epoch, EventReason, Group, Revision, RunId, SiteName, SiteRole, SiteState, Timestamp, annotation,
 };
 
-use super::record::{event, not_waiting, waiting};
-use crate::claimant::{self, ClaimRefusal, Claimant};
+use super::record::{clear_wait, event, waiting};
+use crate::fitness;
+use crate::ownership::claimant::{self, ClaimRefusal, Claimant};
+use crate::status::history;
 use crate::step::{Step, Verdict, Write};
-use crate::{fitness, history};
 
-/// The first report of a loss.
+/// Handles the first report of a loss.
 pub(super) fn begin(group: &Group, run_id: RunId, lost: &PrimaryLost, now: Timestamp) -> Verdict {
-    let run = fresh(run_id, lost, now);
+    let run = new_run(run_id, lost, now);
     begin_or_wait(group, run, lost, now)
 }
 
-/// Takes the claim when nothing stands in the way; else the record says what does.
+/// Takes the claim, or records the reason why the run must wait.
 fn begin_or_wait(group: &Group, run: EmergencyFailover, lost: &PrimaryLost, now: Timestamp) -> Verdict {
     match take(group, &run, lost, now) {
         Ok(status) => Verdict::Write(claim_taken(status, run, lost, now)),
-        // A run that decides by itself what becomes of its source is not written beside: it is on its write-outage path.
-        Err(told) if told.reason == EmergencyWaitReason::PlannedFailoverInProgress => Verdict::nothing(),
-        Err(told) => waiting(group, run, &told, now),
+        // A planned failover in its write outage decides the fate of its source itself, so no emergency failover is
+        // recorded alongside it.
+        Err(wait) if wait.reason == EmergencyWaitReason::PlannedFailoverInProgress => Verdict::nothing(),
+        Err(wait) => waiting(group, run, &wait, now),
     }
 }
 
-/// The loss is known and something stood in the way: looked at again with each report (level-triggered).
-pub(super) fn told_again(group: &Group, run: &EmergencyFailover, lost: &PrimaryLost, now: Timestamp) -> Verdict {
+/// Handles a repeated report of a loss whose run is blocked. The check is level-triggered and runs on every report.
+pub(super) fn retry_start(group: &Group, run: &EmergencyFailover, lost: &PrimaryLost, now: Timestamp) -> Verdict {
     let mut run = run.clone();
     run.cause = lost.cause;
     run.commits_blocked = lost.commits_blocked;
-    // A topology manager that has just begun knows less than the one before.
+    // A topology manager that has just started knows less than its predecessor, so keep the recorded values.
     if lost.source != run.source_site || lost.source_server_uuid.is_some() {
         run.source_server_uuid = lost.source_server_uuid;
         run.source_gtid_set.clone_from(&lost.source_gtid_set);
@@ -42,7 +44,7 @@ pub(super) fn told_again(group: &Group, run: &EmergencyFailover, lost: &PrimaryL
     begin_or_wait(group, run, lost, now)
 }
 
-fn fresh(run_id: RunId, lost: &PrimaryLost, now: Timestamp) -> EmergencyFailover {
+fn new_run(run_id: RunId, lost: &PrimaryLost, now: Timestamp) -> EmergencyFailover {
     EmergencyFailover {
         run_id,
         revision: Revision::default(),
@@ -75,7 +77,7 @@ fn fresh(run_id: RunId, lost: &PrimaryLost, now: Timestamp) -> EmergencyFailover
     }
 }
 
-/// The status with the claim taken, or what stands in the way of that. A deployment hold never does (PF-TOP-07).
+/// Returns the status with the claim taken, or the reason to wait. A deployment hold never blocks this (PF-TOP-07).
 fn take(
     group: &Group,
     run: &EmergencyFailover,
@@ -109,10 +111,11 @@ fn take(
             Err(lease_missing(group, lost.source.as_ref()))
         };
     }
-    cooled_down(group, lost, now).map(|()| taken.status)
+    check_cooldown(group, lost, now).map(|()| taken.status)
 }
 
-/// Without a Lease nothing shows that the former primary ever had a sidecar and a guard, so no wait proves that it has stopped.
+/// Without a Lease nothing shows that the former primary ever had a sidecar and a guard, so no wait proves that it has
+/// stopped.
 pub fn lease_missing(group: &Group, source: Option<&SiteName>) -> EmergencyWaiting {
     let responds = |site: &&SiteSpec| {
         let status = fitness::status_of(group, &site.name);
@@ -135,8 +138,8 @@ pub fn lease_missing(group: &Group, source: Option<&SiteName>) -> EmergencyWaiti
     }
 }
 
-/// No failover was recorded within the cooldown, or the old primary is seen to have stopped.
-fn cooled_down(group: &Group, lost: &PrimaryLost, now: Timestamp) -> Result<(), EmergencyWaiting> {
+/// Succeeds if no failover was recorded within the cooldown, or if the former primary is seen to have stopped.
+fn check_cooldown(group: &Group, lost: &PrimaryLost, now: Timestamp) -> Result<(), EmergencyWaiting> {
     let waits = |reason, detail: String| Err(EmergencyWaiting { reason, detail });
     match history::failover_record(group) {
         Ok(None) => Ok(()),
@@ -146,19 +149,19 @@ fn cooled_down(group: &Group, lost: &PrimaryLost, now: Timestamp) -> Result<(), 
                 return Ok(());
             }
             let detail = format!(
-                "\"{}\" was promoted at {}; until {until} its loss counts only once its lease has lapsed or was released",
+                "\"{}\" was promoted at {}; until {until} it is replaced only if its lease expires or is released",
                 record.target, record.time
             );
             waits(EmergencyWaitReason::CooldownActive, detail)
         }
-        // A site that has left the group since is no site to wait for: the cooldown is for two that live.
-        Err(_) if left_the_group(group) => Ok(()),
+        // The cooldown prevents flapping between live sites, so it does not apply to a site that has left the group.
+        Err(_) if has_last_target_left(group) => Ok(()),
         Err(error) => waits(EmergencyWaitReason::InvalidFailoverState, error.to_string()),
     }
 }
 
-/// Whether the last failover went to a site that is none of the group's any more.
-fn left_the_group(group: &Group) -> bool {
+/// Whether the target of the last failover is no longer in the group.
+fn has_last_target_left(group: &Group) -> bool {
     let recorded = group.status.last_failover.as_ref().map(|record| record.target.clone());
     let annotated = group.annotation(annotation::LAST_FAILOVER_TARGET).map(SiteName::new);
     let has_time = group
@@ -168,8 +171,8 @@ fn left_the_group(group: &Group) -> bool {
     has_time && targets.peek().is_some() && targets.all(|target| group.site(&target).is_none())
 }
 
-/// Whether the old primary is seen to have stopped. The cooldown keeps the role from going to and fro between sites that live;
-/// it is not to keep a group whose new primary has died without one.
+/// Whether the former primary is seen to have stopped. The cooldown prevents flapping between live sites; it must not
+/// prolong the outage of a group whose new primary has died.
 fn is_stopped(lost: &PrimaryLost) -> bool {
     let lapsed = match lost.lease {
         LeaseSight::Lapsed | LeaseSight::Released => true,
@@ -182,9 +185,9 @@ fn is_stopped(lost: &PrimaryLost) -> bool {
     lapsed || seen_stopped
 }
 
-/// One write takes the claim and announces the revocation, whose command follows from it.
+/// A single write takes the claim and enters `Revoking`, from which the revocation command is derived.
 fn claim_taken(mut status: GroupStatus, mut run: EmergencyFailover, lost: &PrimaryLost, now: Timestamp) -> Step {
-    not_waiting(&mut run);
+    clear_wait(&mut run);
     run.revision = run.revision.next();
     run.epoch = status.claim.as_ref().map_or(Epoch::default(), |claim| claim.epoch);
     run.phase = EmergencyPhase::Revoking;

@@ -1,4 +1,4 @@
-//! The administrator's part in the assessment: pausing a site, and accepting its data.
+//! The annotations with which an administrator pauses a site or accepts its data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +32,7 @@ pub(super) fn pause_problem(group: &Group, site: &SiteName) -> Option<SiteProble
             code::PAUSED,
             &[SiteJob::Target, SiteJob::Replica, SiteJob::Acknowledger, SiteJob::Donor],
             format!(
-                "the site is paused; to end that: kubectl bloodraven resume {} {site}",
+                "the site is paused; to resume it: kubectl bloodraven resume {} {site}",
                 group.key.name
             ),
         )

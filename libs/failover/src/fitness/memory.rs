@@ -1,16 +1,17 @@
-//! The problems of one site that outlast their cause. They are kept in the status, so a new topology manager continues with them.
+//! The problems of one site that outlast their cause. They are kept in the status, so a new topology manager continues
+//! with them.
 
 use std::time::Duration;
 
+use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Source, Target};
 use bloodraven_types::fitness::SiteProblem;
-use bloodraven_types::words::ReclonePhase;
 use bloodraven_types::{Group, SiteName, Timestamp};
 
 use super::settings::skips_changes;
 use super::{annotations, code, has, is_remembered};
 
-/// What is remembered of one site.
+/// The remembered problems of one site.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Memory {
     /// Settings that skip changes, and the problems for which [`is_remembered`] holds.
@@ -19,7 +20,7 @@ pub(super) struct Memory {
     inspected_count: u64,
 }
 
-/// The site that a call is about, and the time.
+/// The site being assessed, and the current time.
 #[derive(Clone, Copy)]
 pub(super) struct Subject<'a> {
     pub(super) group: &'a Group,
@@ -38,7 +39,7 @@ impl Memory {
         }
     }
 
-    /// Takes in the problems that the settings show, on a server that has executed `count` transactions.
+    /// Records the problems found in the settings of a server that has executed `count` transactions.
     pub(super) fn inspected(&mut self, subject: Subject<'_>, live: &[SiteProblem], count: u64, is_writable: bool) {
         let (settings, remembered): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.problems).into_iter().partition(skips_changes);
@@ -66,13 +67,13 @@ impl Memory {
         self.inspected_count = count;
     }
 
-    /// Records that the server's own history shrank. A writable server is the reference for the data, so its replicas carry the problem.
+    /// Records that the server's own history shrank. A writable server is the reference for the data, so its replicas
+    /// carry the problem.
     pub(super) fn history_shrank(&mut self, subject: Subject<'_>, is_writable: bool) {
         let cause = "its gtid_executed lost transactions (RESET BINARY LOGS AND GTIDS, or a restored snapshot)";
         let problem = if is_writable {
-            let message = format!(
-                "{cause}, and it now uses their GTIDs for other transactions; its replicas have to be recloned"
-            );
+            let message =
+                format!("{cause}, and it now reuses their GTIDs for other transactions; its replicas must be recloned");
             SiteProblem::new(code::HISTORY_SHRANK, &[], message)
         } else {
             let message = format!("{cause}, so the set may not describe its data; {}", subject.fix());
@@ -81,11 +82,11 @@ impl Memory {
         self.remember(subject, problem, None);
     }
 
-    /// Records that the primary uses GTIDs a second time which this site may have executed.
+    /// Records that the primary is reusing GTIDs that this site may already have executed.
     pub(super) fn source_history_shrank(&mut self, subject: Subject<'_>, primary: &SiteName) {
         let message = format!(
-            "the history of primary \"{primary}\" shrank, so this site would skip the transactions that reuse its GTIDs. It may hold the only \
-             copy of what \"{primary}\" lost: save that first; {}",
+            "the history of primary \"{primary}\" shrank, so this site would skip the transactions that reuse its \
+             GTIDs. It may hold the only copy of the transactions that \"{primary}\" lost, so back it up first; {}",
             subject.fix()
         );
         let problem = SiteProblem::new(
@@ -110,13 +111,14 @@ impl Memory {
         self.remember(subject, problem, None);
     }
 
-    /// The site was promoted, so its data is the group's. Only changes that its replicas never received remain a problem.
+    /// The site was promoted, so its data is the group's. Only changes that its replicas never received remain a
+    /// problem.
     pub(super) fn became_primary(&mut self) {
         self.problems
             .retain(|problem| !is_remembered(problem) || problem.unfit_for.is_empty() || problem.prevents(Source));
     }
 
-    /// Forgets the problems that a reclone or an administrator has ended.
+    /// Forgets the problems that a reclone or an administrator has cleared.
     pub(super) fn expire(&mut self, subject: Subject<'_>) {
         let (recloned, accepted) = (subject.recloned(), subject.accepted());
         self.problems.retain(|problem| {
@@ -152,7 +154,8 @@ impl Subject<'_> {
         annotations::accepted_data(self.group).get(self.site.as_str()).copied()
     }
 
-    /// The time for a new problem: later than the last reclone or acceptance, whatever the clocks say, so that neither ends it.
+    /// The time for a new problem. It is later than the last reclone or acceptance, regardless of clock skew, so that
+    /// neither clears the problem.
     fn after_reset(self) -> Timestamp {
         let resets = self.recloned().into_iter().chain(self.accepted());
         resets

@@ -1,4 +1,4 @@
-//! One assessment of each site's fitness for each job that it can have.
+//! Assesses each site's fitness for each job that it can have.
 //!
 //! ```text
 //! settings of a server ──► settings::assess ─┐
@@ -6,9 +6,9 @@
 //! settings read just now + the recorded problems ─► merged ─► admission, dry run, the choice of an emergency failover
 //! ```
 //!
-//! Equal GTID sets mean equal data only if no server skips, rewrites or hides changes. A filtered transaction still gets its GTID, and a
-//! server that was reset uses its GTIDs a second time. Removing the cause does not bring the rows back, so such a problem is remembered until
-//! the site is recloned or an administrator accepts its data.
+//! Equal GTID sets mean equal data only if no server skips, rewrites or hides changes. A filtered transaction still
+//! gets its GTID, and a server that was reset uses its GTIDs a second time. Removing the cause does not bring the rows
+//! back, so such a problem is remembered until the site is recloned or an administrator accepts its data.
 
 pub mod annotations;
 mod memory;
@@ -51,7 +51,8 @@ pub mod code {
     pub const EVENT_SCHEDULER_OFF: &str = "EventSchedulerOff";
     /// The guard does not run, or could not run.
     pub const GUARD_NOT_RUNNING: &str = "GuardNotRunning";
-    /// The site lost the write lease right after it was opened, and its sidecar is not ready. Only an emergency failover's survey sets it.
+    /// The site lost the write lease right after it was made writable, and its sidecar is not ready. Only the survey of
+    /// an emergency failover sets this code.
     pub const LEASE_NOT_KEPT: &str = "LeaseNotKept";
     /// The applier was started with an `UNTIL` condition.
     pub const UNTIL_CONDITION: &str = "UntilCondition";
@@ -76,8 +77,8 @@ pub fn status_of<'a>(group: &'a Group, site: &SiteName) -> Option<&'a SiteStatus
     group.status.sites.iter().find(|status| status.name == site.as_str())
 }
 
-/// The problems of a site. `live` are those that its settings showed just now, if they were read. They replace the recorded ones, except for
-/// those that one probe cannot rule out.
+/// The problems of a site. `live` are those that its settings showed just now, if they were read. They replace the
+/// recorded ones, except for those that one probe cannot rule out.
 pub fn merged(group: &Group, site: &SiteName, live: Option<&[SiteProblem]>) -> Vec<SiteProblem> {
     let recorded = status_of(group, site).into_iter().flat_map(|status| &status.problems);
     let still_holds = |problem: &&SiteProblem| {
@@ -129,7 +130,7 @@ pub fn must_respond(group: &Group, site: &SiteSpec) -> bool {
     site.role.must_answer() && !is_paused(group, &site.name)
 }
 
-/// Whether only a reclone or an administrator's acceptance ends the problem.
+/// Whether only a reclone or an administrator's acceptance clears the problem.
 pub fn is_remembered(problem: &SiteProblem) -> bool {
     [code::DATA_MAY_DIFFER, code::HISTORY_SHRANK, code::SOURCE_HISTORY_SHRANK].contains(&problem.code.as_str())
 }

@@ -1,15 +1,16 @@
-//! What the assessment means for one planned failover. Admission, the dry run and `doctor` show the same findings.
+//! Turns the assessment into findings for one planned failover. Admission, the dry run and `doctor` show the same
+//! findings.
 
 use bloodraven_gtid::GtidSet;
+use bloodraven_types::enums::Check;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::preflight::Finding;
-use bloodraven_types::words::Check;
 use bloodraven_types::{Group, SiteName};
 
 use super::settings::{Settings, assess, options_statement};
 use super::{annotations, code, is_left_alone, merged, obstacle};
-use crate::answers::{Answers, answered};
+use crate::checks::answers::{Answers, answered};
 use crate::durability;
 
 /// The findings for a failover from `source` to `target`, given the settings that were read just now.
@@ -43,7 +44,7 @@ pub fn findings(group: &Group, source: &SiteName, target: &SiteName, settings: &
                 .filter_map(|problem| finding(group, site, problem, jobs, is_required)),
         );
     }
-    let is_blocked = crate::preflight::waiting(&found).is_some();
+    let is_blocked = crate::checks::preflight::waiting(&found).is_some();
     if let Some(wait_count) = durability::wait_count(&group.spec).filter(|count| acknowledgers < *count && !is_blocked)
     {
         let detail = format!(
@@ -96,7 +97,8 @@ fn lost_options(source: &SiteName, target: &SiteName, settings: &Settings) -> Op
     let options = &settings.get(target)?.channels.first()?.options;
     (!options.is_empty()).then(|| {
         let detail = format!(
-            "it will replicate without the channel options that \"{target}\" has now; after the failover run there: {}",
+            "the site will replicate without the channel options that \"{target}\" has now; after the failover, run \
+             on this site: {}",
             options_statement(options)
         );
         Finding {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 
-/// When there are more samples than this, every second one is dropped.
+/// Above this number of samples, every other sample is dropped.
 const MAX_SAMPLES: usize = 64;
 
 /// The primary's `gtid_executed` over time.
@@ -43,7 +43,8 @@ impl PrimaryHistory {
         }
     }
 
-    /// The age of the oldest transaction that a replica with `received` lacked at `seen`. Absent until a primary was seen.
+    /// The age of the oldest transaction that a replica with `received` lacked at `seen`. Absent until a primary was
+    /// seen.
     pub(super) fn lag(&self, received: &GtidSet, seen: Duration) -> Option<Duration> {
         let end = self.last_seen?.min(seen);
         let oldest_missing = self.samples.iter().find(|(_, set)| !received.contains(set));

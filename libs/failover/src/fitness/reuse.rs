@@ -1,9 +1,11 @@
-//! Signs that one GTID names different transactions on the primary and on a replica, which later GTID sets no longer show.
+//! Signs that one GTID names different transactions on the primary and on a replica, which later GTID sets no longer
+//! show.
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::inspection::ServerSettings;
 
-/// What shows a reset of a primary. A busy one passes its old transaction number between two probes, so its set alone does not.
+/// The evidence for detecting a reset of a primary. Its GTID set is not enough: a busy primary passes its old
+/// transaction number between two probes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LogIdentity {
     reset_count: u64,
@@ -20,17 +22,19 @@ impl LogIdentity {
         }
     }
 
-    /// `Com_reset` also counts `RESET REPLICA`, so the binary log has to have begun again too.
+    /// Whether the server was reset. `Com_reset` also counts `RESET REPLICA`, so the binary log must have restarted
+    /// too.
     pub(super) fn was_reset_since(&self, before: &Self) -> bool {
         let began_again = before.has_purged || !self.first_events.starts_with(&before.first_events);
         self.reset_count > before.reset_count && !self.has_purged && began_again
     }
 }
 
-/// The primary's GTIDs that a replica has executed although the primary has not assigned them. The replica will skip the real transactions.
+/// The primary's GTIDs that a replica has executed although the primary has not assigned them. The replica will skip
+/// the real transactions.
 ///
-/// Sites are probed concurrently, so a replica often seems ahead once. A GTID counts only if two inspections of the primary lack it, and a
-/// later probe of the replica still has it.
+/// Sites are probed concurrently, so a replica often seems ahead once. A GTID counts only if two inspections of the
+/// primary lack it, and a later probe of the replica still has it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lead {
     suspected: GtidSet,
@@ -38,7 +42,7 @@ pub(super) struct Lead {
 }
 
 impl Lead {
-    /// Takes in the GTIDs that the replica's last probe has beyond an inspection of the primary.
+    /// Records the GTIDs that the replica's last probe has and an inspection of the primary lacks.
     pub(super) fn compared(&mut self, ahead: GtidSet) {
         self.confirmed = self.suspected.intersect(&ahead);
         self.suspected = ahead;

@@ -1,4 +1,4 @@
-//! The problems that the servers' settings show.
+//! Finds problems in the servers' settings.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,14 @@ use bloodraven_types::inspection::{ChannelSettings, ServerSettings};
 use bloodraven_types::{Group, SiteName, SiteRole};
 
 use super::code;
+use crate::checks::preflight::listed;
 use crate::durability;
-use crate::preflight::listed;
 
 /// The settings of the sites that responded.
 pub type Settings = BTreeMap<SiteName, ServerSettings>;
 
-/// The problems of one site. `primary` is the site that has the role or had it last. A `ReadOnly` site has no job in a failover, so it may
-/// be configured freely: its problems only keep others from copying its data.
+/// The problems of one site. `primary` is the site that has the role or had it last. A `ReadOnly` site has no job in a
+/// failover, so it may be configured freely: its problems only keep others from copying its data.
 pub fn assess(group: &Group, site: &SiteSpec, all: &Settings, primary: Option<&SiteName>) -> Vec<SiteProblem> {
     let Some(settings) = all.get(&site.name) else {
         return Vec::new();
@@ -72,7 +72,8 @@ pub fn keeps_channel_untouched(channels: &[ChannelSettings]) -> Option<String> {
 fn until_message(channels: &[ChannelSettings]) -> Option<String> {
     let condition = channels.iter().find_map(|channel| channel.until.as_deref())?;
     Some(format!(
-        "its applier was started with an UNTIL condition ({condition}), so its replication is left alone; to end that, run STOP REPLICA; START REPLICA there"
+        "its applier was started with an UNTIL condition ({condition}), so its replication is not managed; to clear \
+         the condition, run STOP REPLICA; START REPLICA on that site"
     ))
 }
 
@@ -117,7 +118,8 @@ impl Server<'_> {
         checks.iter().filter_map(check).collect()
     }
 
-    /// A candidate that skips changes as a replica could never be promoted again, so it is no acceptable replica either.
+    /// A candidate that skips changes as a replica could never be promoted again, so it is not an acceptable replica
+    /// either.
     fn jobs_of_incomplete_replica(&self) -> &'static [SiteJob] {
         match self.site.role {
             SiteRole::PrimaryCandidate => &[Target, Replica, Acknowledger, Donor],
@@ -230,14 +232,14 @@ impl Server<'_> {
         let is_site = |site: &SiteSpec| channel.source == format!("{}:{}", site.host, site.port);
         if self.is_primary && !self.group.spec.sites.iter().any(is_site) {
             let message = format!(
-                "it is the primary and also replicates from {}; a failover would end that feed. Remove the channel with STOP REPLICA; RESET \
-                 REPLICA ALL",
+                "the site is the primary and also replicates from {}; a failover would stop that replication. Remove \
+                 the channel with STOP REPLICA; RESET REPLICA ALL",
                 channel.source
             );
             return problem(&[Source], message);
         }
-        let message = "it replicates by binary log position, which means nothing at another primary; run STOP REPLICA; CHANGE REPLICATION \
-                       SOURCE TO SOURCE_AUTO_POSITION = 1; START REPLICA";
+        let message = "it replicates by binary log position, which is not valid on another primary; run STOP REPLICA; \
+                       CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1; START REPLICA";
         problem(&[Target], message.to_owned()).filter(|_| !channel.auto_position)
     }
 
@@ -257,7 +259,8 @@ impl Server<'_> {
         let primary_names = primary.and_then(|primary| of(primary, names));
         let message = match (twin, self.variable(names).zip(primary_names)) {
             (Some(twin), _) => format!(
-                "site \"{twin}\" also has server_id={id}, and a replica skips events with its own server_id; give each server its own"
+                "site \"{twin}\" also has server_id={id}, and a replica skips events with its own server_id; give \
+                 each server a unique server_id"
             ),
             (None, _) if id == "0" => "server_id=0 disables replication; give the server its own server_id".to_owned(),
             (None, Some((own, other))) if own != other => format!(

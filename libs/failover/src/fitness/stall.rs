@@ -1,7 +1,8 @@
 //! Detects commits that hang on a server which still responds.
 //!
-//! No heartbeat row is written: one that did not replicate would make every lost primary diverge. Instead a stall is a commit that waits
-//! at successive probes while `gtid_executed` stays the same, or a primary with too few acknowledging replicas for any commit to return.
+//! No heartbeat row is written: one that did not replicate would make every lost primary diverge. Instead a stall is a
+//! commit that waits at successive probes while `gtid_executed` stays the same, or a primary with too few acknowledging
+//! replicas for any commit to return.
 
 use std::time::Duration;
 
@@ -12,18 +13,19 @@ use bloodraven_types::{Group, Timestamp};
 use super::code;
 
 /// A stall on the primary is reported after this long.
-const REPORT_AFTER: Duration = Duration::from_secs(2);
+const PRIMARY_STALL_THRESHOLD: Duration = Duration::from_secs(2);
 /// A replica is ruled out later, since that can make an emergency failover wait.
-const REPORT_ON_REPLICA_AFTER: Duration = Duration::from_secs(10);
+const REPLICA_STALL_THRESHOLD: Duration = Duration::from_secs(10);
 /// The default of `spec.replication.maxCommitStallSeconds`.
 const DEFAULT_LIMIT_SECONDS: u32 = 10;
-/// Writing a large transaction to the binary log blocks all other commits. It gets one more second for each this many rows.
+/// Writing a large transaction to the binary log blocks all other commits. It gets one more second for each this many
+/// rows.
 const ROWS_PER_SECOND: u64 = 10_000;
 
 /// Commits that hang.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stall {
-    /// What the commits wait for.
+    /// The resource that the commits are waiting for.
     pub cause: CommitWait,
     executed: String,
     since: Duration,
@@ -62,7 +64,8 @@ impl Stall {
         })
     }
 
-    /// Whether it has lasted long enough for an emergency failover. A global read lock is deliberate, so it never has.
+    /// Whether the stall has lasted long enough for an emergency failover. A global read lock is deliberate and never
+    /// qualifies.
     pub fn exceeds_limit(&self, group: &Group) -> bool {
         let limit = group
             .spec
@@ -80,9 +83,9 @@ impl Stall {
 
     pub(super) fn problem(&self, group: &Group, is_writable: bool) -> Option<SiteProblem> {
         let (jobs, threshold): (&[SiteJob], _) = if is_writable {
-            (&[], REPORT_AFTER)
+            (&[], PRIMARY_STALL_THRESHOLD)
         } else {
-            (&[SiteJob::Target], REPORT_ON_REPLICA_AFTER + self.allowance)
+            (&[SiteJob::Target], REPLICA_STALL_THRESHOLD + self.allowance)
         };
         let problem = || SiteProblem::new(code::COMMITS_BLOCKED, jobs, self.message(group)).first_seen(self.first_seen);
         (self.lasted() >= threshold).then(problem)

@@ -1,4 +1,4 @@
-//! Follows the probes of all sites over time, and derives `status.sites[].problems` from them.
+//! Tracks the probes of all sites over time, and derives `status.sites[].problems` from them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,19 +16,20 @@ use super::reuse::{Lead, LogIdentity};
 use super::settings::{Settings, assess, skips_changes};
 use super::stall::Stall;
 use super::{annotations, code, find, has, is_remembered, status_of};
-use crate::{gtids, reclone};
+use crate::checks::gtids;
+use crate::repair::reclone;
 
 /// A replica that has received nothing for this long, while it lacks older transactions, has stalled.
-const RECEIVER_STALL: Duration = Duration::from_secs(10);
+const RECEIVER_STALL_THRESHOLD: Duration = Duration::from_secs(10);
 /// Probes in a row that must find the primary's guard idle. A sidecar that restarts is back sooner.
 const UNGUARDED_PROBES: u32 = 5;
 
-/// What a server reports beyond a probe.
+/// The details that a server reports in addition to a probe.
 #[derive(Clone, Debug, Default)]
 pub struct Inspection {
-    /// Its commits.
+    /// The server's commit activity.
     pub commits: CommitActivity,
-    /// Its settings; absent when they were not read because commits hang.
+    /// The server's settings. `None` if they were not read because commits hang.
     pub settings: Option<ServerSettings>,
 }
 
@@ -66,13 +67,13 @@ struct Sample {
     received: GtidSet,
     is_writable: bool,
     time: Timestamp,
-    /// When it was last probed, with or without success, and when `received` last changed. Both are monotonic.
+    /// When the site was last probed, with or without success, and when `received` last changed. Both are monotonic.
     probed: Duration,
     progressed: Duration,
 }
 
 impl Tracker {
-    /// Continues from what the status records.
+    /// Creates a tracker that continues from the recorded status.
     pub fn new(group: &Group) -> Self {
         let site = |spec: &SiteSpec| {
             (
@@ -87,7 +88,7 @@ impl Tracker {
         }
     }
 
-    /// Takes in a probe that failed.
+    /// Records a failed probe.
     pub fn missed(&mut self, name: &SiteName, monotonic: Duration) {
         let Some(site) = self.sites.get_mut(name) else { return };
         site.stall = None;
@@ -96,7 +97,7 @@ impl Tracker {
         }
     }
 
-    /// Takes in a successful probe.
+    /// Records a successful probe.
     pub fn observed(
         &mut self,
         group: &Group,
@@ -126,10 +127,10 @@ impl Tracker {
         let has_shrunk = before
             .as_ref()
             .is_some_and(|before| !executed.contains(&before.executed) && !was_recloned(group, name, before));
-        let was_opened = is_writable && before.as_ref().is_none_or(|before| !before.is_writable);
+        let became_writable = is_writable && before.as_ref().is_none_or(|before| !before.is_writable);
         let was_marked =
             find(&site.memory.problems, code::HISTORY_SHRANK).is_some_and(|problem| !problem.unfit_for.is_empty());
-        if was_opened {
+        if became_writable {
             site.memory.became_primary();
             site.stall = None;
         }
@@ -156,7 +157,7 @@ impl Tracker {
         });
         if has_shrunk && is_writable {
             self.primary_history_shrank(subject, |_| true);
-        } else if let Some(before) = before.filter(|_| was_opened && was_marked) {
+        } else if let Some(before) = before.filter(|_| became_writable && was_marked) {
             let own = before.server_uuid.as_uuid();
             self.primary_history_shrank(subject, |replica| {
                 !before.executed.contains(&replica.received.only_from(own))
@@ -167,7 +168,7 @@ impl Tracker {
         self.settle(group, now);
     }
 
-    /// Takes in an inspection, which follows a successful probe.
+    /// Records an inspection, which follows a successful probe.
     pub fn inspected(
         &mut self,
         group: &Group,
@@ -264,8 +265,9 @@ impl Tracker {
                 .sample
                 .as_ref()
                 .map(|sample| sample.probed.saturating_sub(sample.progressed));
-            if status.replicating && lag.min(idle.unwrap_or_default()) >= RECEIVER_STALL {
-                let message = "it receives no transactions although its threads run; check the network to the primary and the replica's disk";
+            if status.replicating && lag.min(idle.unwrap_or_default()) >= RECEIVER_STALL_THRESHOLD {
+                let message = "it receives no transactions although its replication threads are running; check the \
+                               network to the primary and the replica's disk";
                 problems.push(SiteProblem::new(code::RECEIVER_STALLED, &[], message));
             }
         }
@@ -304,7 +306,8 @@ impl Tracker {
         }
     }
 
-    /// A primary rejects a replica that has more of the primary's own GTIDs. That shows a reset which no process has watched.
+    /// A primary rejects a replica that has more of the primary's own GTIDs. The rejection reveals a reset that no
+    /// process observed.
     fn check_rejection(&mut self, replica: Subject<'_>, channels: &[Channel]) {
         let Some(primary) = self.primary.clone().filter(|primary| primary != replica.site) else {
             return;
@@ -338,7 +341,7 @@ impl Tracker {
         }
     }
 
-    /// Brings up to date what depends on several sites or on the group.
+    /// Updates the state that depends on several sites or on the group.
     fn settle(&mut self, group: &Group, now: Timestamp) {
         let limit = group
             .spec
@@ -348,7 +351,7 @@ impl Tracker {
         let lags: Vec<Option<Duration>> = self.sites.values().map(|site| self.lag(site)).collect();
         for ((name, site), lag) in self.sites.iter_mut().zip(lags) {
             site.memory.expire(Subject { group, site: name, now });
-            // Without a lag of its own measuring, a new process keeps what the status says.
+            // A new process keeps the recorded state until it has measured the lag itself.
             let is_stale = limit.is_some_and(|limit| lag.map_or(site.stale_since.is_some(), |lag| lag > limit));
             site.stale_since = is_stale.then(|| site.stale_since.unwrap_or(now));
         }

@@ -1,17 +1,18 @@
-//! What a conditioned write makes of the lease. Every revocation and every grant raises the epoch, so that a holder which missed one can
-//! tell.
+//! The lease content for each kind of conditional write. Every revocation and grant raises the epoch, so that a holder
+//! can detect one that it missed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bloodraven_types::{HolderIdentity, LeaseContent, LeaseDuration, LeaseEpoch, LeaseState, SiteName, WriteLease};
 
-/// Within this time of *sending* the write that gives it the lease, the target's opening statement is sent; later the lease is
-/// given once more. The target's sidecar counts on it (X-LEASE-01).
+/// The statement that makes the target writable must be sent within this time of *sending* the grant. After that, the
+/// lease must be granted again. The target's sidecar relies on this limit (X-LEASE-01).
 pub const OPEN_WITHIN: Duration = Duration::from_secs(1);
 
-/// The most that a grant adds to the lease's duration, and so to [`OPEN_WITHIN`], on a slow API server. A waiter waits that much longer, so
-/// the target may be opened that much later. The sum stays below the time after which a sidecar gives an unused lease back.
+/// The most that a grant adds to the lease duration, and so to [`OPEN_WITHIN`], on a slow API server. A waiter waits
+/// that much longer, so the target may be made writable that much later. The sum stays below the time after which a
+/// sidecar releases an unused lease.
 pub const MAX_EXTENSION: Duration = Duration::from_secs(3);
 
 /// The extension for a grant on an API server that takes `latency` for a write, in whole seconds.
@@ -19,7 +20,7 @@ pub fn extension_for(latency: Duration) -> Duration {
     Duration::from_secs((latency * 3 / 2).as_secs() + 1).min(MAX_EXTENSION)
 }
 
-/// The first lease of a group: there is none yet. `at_least` is the newest epoch that its maker knows of.
+/// The first lease of a group. `at_least` is the newest epoch that the caller knows of.
 pub fn first(holder: &HolderIdentity, duration: LeaseDuration, at_least: LeaseEpoch) -> LeaseContent {
     LeaseContent {
         state: LeaseState::Held,
@@ -30,8 +31,8 @@ pub fn first(holder: &HolderIdentity, duration: LeaseDuration, at_least: LeaseEp
     }
 }
 
-/// A lease for a group that has none, already taken away from the server that may still accept writes. That server's sidecar can no longer
-/// create one, and the usual wait applies.
+/// The first lease of a group, already revoked from the server that may still accept writes. That server's sidecar can
+/// then no longer create a lease, and the usual wait applies.
 pub fn first_revoked(former: &HolderIdentity, duration: LeaseDuration, at_least: LeaseEpoch) -> LeaseContent {
     LeaseContent {
         state: LeaseState::Revoked,
@@ -39,7 +40,8 @@ pub fn first_revoked(former: &HolderIdentity, duration: LeaseDuration, at_least:
     }
 }
 
-/// The holder's own renewal. The spec's duration takes effect here and nowhere else, and so do the peers that it may ask for promises.
+/// A renewal by the holder. Only a renewal puts the spec's duration into effect, and likewise the peers that the holder
+/// may ask for promises.
 pub fn renewed(lease: &WriteLease, duration: LeaseDuration, peers: &BTreeSet<SiteName>) -> LeaseContent {
     LeaseContent {
         duration,
@@ -48,8 +50,8 @@ pub fn renewed(lease: &WriteLease, duration: LeaseDuration, peers: &BTreeSet<Sit
     }
 }
 
-/// The topology manager takes the lease away from its holder. A released lease stays released: overwriting just that version proves that no
-/// server takes writes.
+/// A revocation by the topology manager. A released lease stays released: overwriting exactly that version proves that
+/// no server accepts writes.
 pub fn revoked(lease: &WriteLease) -> LeaseContent {
     LeaseContent {
         state: match lease.state {
@@ -61,10 +63,10 @@ pub fn revoked(lease: &WriteLease) -> LeaseContent {
     }
 }
 
-/// The lease is given to a server that is to be opened, or stays open.
+/// A grant to a server that is about to become writable, or that stays writable.
 ///
-/// Only a holder shortens the duration, by a renewal that it knows of: the new holder may not be able to read what it was
-/// given, and then counts on at least as much as was recorded before.
+/// A grant never shortens the duration; only the holder's own renewal does. The new holder may be unable to read the
+/// grant, and then relies on at least the previously recorded duration.
 pub fn granted(lease: &WriteLease, to: &HolderIdentity, duration: LeaseDuration) -> LeaseContent {
     LeaseContent {
         state: LeaseState::Held,
@@ -75,7 +77,7 @@ pub fn granted(lease: &WriteLease, to: &HolderIdentity, duration: LeaseDuration)
     }
 }
 
-/// The holder gives it back: its server reads read-only, or is gone.
+/// A release by the holder, whose server is confirmed read-only or has exited.
 pub fn released(lease: &WriteLease) -> LeaseContent {
     LeaseContent {
         state: LeaseState::Released,

@@ -1,37 +1,45 @@
-//! The write lease: which server may take writes, how long an emergency waits before it opens another one, and why that is safe.
+//! The write lease: which server may accept writes, how long an emergency failover waits before it promotes another,
+//! and why that is safe.
 //!
 //! ```text
-//! sidecar beside the server ─► Holder       renew, fence in time, release            (never unfences)
-//! sidecar of a peer         ─► Promises     failsafe promises, consent to an epoch   (kept on disk)
-//! both, as one process      ─► Sidecar      looks, the guard, the self-test          (what its loop carries out)
-//! manager and promoter      ─► change::*    what a conditioned write makes of the lease
-//!                           ─► Waiter       may this candidate be opened now, and by which proof
+//! primary's sidecar    ─► Holder       renew, fence in time, release            (never unfences)
+//! peer's sidecar       ─► Promises     failsafe promises, consent to an epoch   (persisted on disk)
+//! both, in one process ─► Sidecar      probes, the guard, the self-test         (work for the sidecar's loop)
+//! manager and promoter ─► change::*    the lease content for each conditional write
+//!                      ─► Waiter       whether a candidate may be made writable now, and by which proof
 //! ```
 //!
-//! # How an emergency uses it
+//! # Use in an emergency failover
 //!
-//! 1. Read the lease and write [`change::revoked`] over it, conditioned on the version that was read. The *answer* of that
-//!    write makes a [`Waiter`]: [`Waiter::revoked`] with the monotonic moment at which the answer came, or at which the version that it has
-//!    overwritten was read first. If the lease that
-//!    was overwritten was [`Released`](bloodraven_types::LeaseState::Released), that is proof at once.
-//! 2. Ask each candidate's sidecar for its consent to the new epoch: [`Waiter::consented`]. A candidate without consent is
-//!    not promotable: [`Verdict::NoConsent`].
-//! 3. Ask [`Waiter::verdict`] for a candidate until it says [`Verdict::Open`]. A live read that proves the former holder's
-//!    server fenced, and a newer version of the lease that is Released and was overwritten by another conditioned write,
-//!    end the wait early ([`Waiter::fence_proven`], [`Waiter::revoked_again`]).
-//! 4. Give the lease to the candidate by [`change::granted`] over the very version that the revocation made. When that write is refused
-//!    another program has written since: begin again at 1. The target is opened within [`OPEN_WITHIN`] of sending it.
+//! 1. Read the lease and overwrite it with [`change::revoked`], conditional on the version that was read. Create a
+//!    [`Waiter`] from the *response* to that write: call [`Waiter::revoked`] with the monotonic time of the response,
+//!    or the time at which the overwritten version was first read. If the overwritten lease was
+//!    [`Released`](bloodraven_types::LeaseState::Released), no wait is needed.
+//! 2. Ask each candidate's sidecar to consent to the new epoch ([`Waiter::consented`]). A candidate without consent
+//!    cannot be promoted ([`Verdict::NoConsent`]).
+//! 3. Poll [`Waiter::verdict`] for a candidate until it returns [`Verdict::Open`]. The wait ends early if a live read
+//!    proves that the former holder's server is fenced ([`Waiter::fence_proven`]), or if another conditional write
+//!    overwrites a newer, released version of the lease ([`Waiter::revoked_again`]).
+//! 4. Grant the lease to the candidate with [`change::granted`], conditional on the exact version that the revocation
+//!    created. If the write is rejected, another process has written the lease: restart at step 1. Make the target
+//!    writable within [`OPEN_WITHIN`] of sending the grant.
 //!
-//! After a crash there is no Waiter any more: begin again at 1, the wait counts from zero.
+//! A crash loses the `Waiter`. Restart at step 1; the wait starts from zero.
 //!
-//! # Why it is safe
+//! # Safety argument
 //!
-//! The old primary takes writes at t only if a renewal that it sent at s ≤ t was accepted before the revocation r, so
-//! t < s + D ≤ r + D. The revocation is accepted over one version alone: where that is a renewal and had been read at o < r already, nothing was
-//! accepted in between, and t < o + D. Or it does if the target's sidecar made a promise on a request sent at s before its consent, so t < s + D ≤ the
-//! end of that promise. The target is opened only after r (or o) + D + margin and after that end. D is the duration that is
-//! *recorded* in the lease. `tests/lease` tests the margins with clocks that drift; the simulator plays holders, peers and
-//! waiters whose processes pause and restart, and whose links break in either direction.
+//! Let D be the duration *recorded* in the lease, and r the time of the revocation. The former primary accepts writes
+//! at time t in only two cases:
+//!
+//! 1. A renewal that it sent at s ≤ t was accepted before r, so t < s + D ≤ r + D. The revocation overwrites exactly
+//!    one version. If that version is a renewal and was already read at o < r, no write was accepted in between, so t <
+//!    o + D.
+//! 2. The target's sidecar made a promise, before it consented, for a request sent at s. Then t < s + D ≤ the expiry of
+//!    that promise.
+//!
+//! The target is made writable only after r (or o) + D + margin, and after that promise has expired. `tests/lease`
+//! tests the margins with drifting clocks. The simulator runs holders, peers and waiters whose processes pause and
+//! restart, and whose links fail in either direction.
 
 pub mod change;
 pub mod holder;

@@ -1,18 +1,19 @@
-//! A candidate's promises to the holder, and its consent to a newer epoch: what makes the failsafe safe.
+//! A candidate's promises to the holder, and its consent to a newer epoch. Together they make the failsafe safe.
 
 use std::time::Duration;
 
 use bloodraven_types::lease::{Consented, Promise, RefusedPromise};
 use bloodraven_types::{LeaseDuration, LeaseEpoch, MonotonicTime};
 
-/// What has to be on disk before an answer is given. It holds no moment: after a restart a promise is counted in full again.
+/// The state that must be on disk before a response is sent. It contains no timestamp, so after a restart a promise
+/// counts for its full duration again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PromiseRecord {
     /// The newest epoch that was consented to. No promise is made for an older one.
     pub consented: LeaseEpoch,
     /// The longest promise that was made since that epoch, if any was.
     pub longest: Option<LeaseDuration>,
-    /// An earlier record may have been lost: what was promised and consented to before is not known.
+    /// Whether an earlier record may have been lost, so that earlier promises and consents are unknown.
     pub incomplete: bool,
 }
 
@@ -21,12 +22,13 @@ pub struct PromiseRecord {
 pub struct Promises {
     record: PromiseRecord,
     ends: Option<MonotonicTime>,
-    /// When a process without an earlier record began.
+    /// When this process started. Used only if the earlier record was lost.
     began: MonotonicTime,
 }
 
 impl Promises {
-    /// What the last process left on disk. A promise of it may have been made a moment ago, so it runs in full from now.
+    /// Loads the record of the previous process. That process may have just made a promise, so the promise runs for its
+    /// full duration from `now`.
     pub fn load(record: PromiseRecord, now: MonotonicTime) -> Self {
         Self {
             record,
@@ -35,9 +37,11 @@ impl Promises {
         }
     }
 
-    /// Counts on what a lost record may have held: a promise of the longest duration, made right before this process began, and consent to
-    /// any epoch. So no promise is made until a holder that still counts on an earlier one has fenced, and a consent says how long that
-    /// takes. How much of it is left; nothing with a whole record.
+    /// Assumes the worst about a lost record: a promise of the longest duration, made just before this process started,
+    /// and consent to any epoch. No promise is then made until a holder that relies on an earlier one has fenced its
+    /// server, and a consent reports how long that takes.
+    ///
+    /// Returns the remaining time, which is zero if the record is complete.
     pub fn count_on_lost(&mut self, now: MonotonicTime, longest: LeaseDuration) -> Duration {
         if !self.record.incomplete {
             return Duration::ZERO;
@@ -48,7 +52,7 @@ impl Promises {
         ends.since(now)
     }
 
-    /// What has to be on disk before the answer to the last call is given.
+    /// The state that must be on disk before the response to the last call is sent.
     pub const fn record(&self) -> PromiseRecord {
         self.record
     }
@@ -71,12 +75,13 @@ impl Promises {
         }
         let ends = now.after(duration.for_waiter());
         self.ends = Some(self.ends.map_or(ends, |last| last.max(ends)));
-        // The longest one ever: a promise that has run out costs a restarted process a wait, never a write.
+        // Keep the longest duration ever promised. An expired promise only makes a restarted process wait; it never
+        // loses a write.
         self.record.longest = Some(self.record.longest.map_or(duration, |last| last.max(duration)));
         Ok(Promise { epoch, duration })
     }
 
-    /// Consents to an epoch: from now on no promise is made for an older one. Asking again is no change.
+    /// Consents to an epoch, after which no promise is made for an older one. The call is idempotent.
     pub fn consent(&mut self, now: MonotonicTime, epoch: LeaseEpoch) -> Consented {
         self.record.consented = self.record.consented.max(epoch);
         Consented {
@@ -96,7 +101,8 @@ mod tests {
 
     const TEN: LeaseDuration = LeaseDuration::seconds(10);
 
-    /// X-LEASE-02: consent to an epoch ends promises for older ones, tells how long the last one runs, and is repeatable.
+    /// X-LEASE-02: consent to an epoch stops promises for older ones, reports when the last promise expires, and is
+    /// idempotent.
     #[test]
     fn consent_ends_older_promises() {
         let mut book = Promises::load(PromiseRecord::default(), at(0));

@@ -1,4 +1,5 @@
-//! The wait for a revoked lease: whether a candidate may be opened yet, and what proves that no other server takes writes.
+//! The wait after a revocation: decides when a candidate may be made writable, and which proof shows that no other
+//! server accepts writes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,57 +9,60 @@ use bloodraven_types::{
     HolderIdentity, LeaseDuration, LeaseEpoch, LeaseState, MonotonicTime, ServerUuid, SiteName, WriteLease,
 };
 
-/// Why no other server takes writes any more.
+/// The proof that no other server accepts writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proof {
-    /// The former holder gave the lease back, and just that version was overwritten.
+    /// The former holder released the lease, and exactly that version was overwritten.
     Released,
-    /// The former holder's server was read live as `super_read_only=ON`.
+    /// A live read showed `super_read_only=ON` on the former holder's server.
     FenceRead,
-    /// The former holder's server waits for acknowledgements that no site gives any more.
+    /// The former holder's server waits for acknowledgements that no site sends any more.
     AckersStopped(AckersStopped),
-    /// The recorded duration and the margin have passed since the last renewal can have been accepted.
+    /// The recorded duration and the margin have passed since the last possible renewal.
     RanOut,
-    /// The candidate holds the lease itself: no other server could take writes.
+    /// The candidate itself holds the lease, so no other server could accept writes.
     OwnLease,
 }
 
-/// Enough ackers are stopped: the former holder can acknowledge nothing more.
+/// Enough ackers are stopped that the former holder cannot acknowledge any more commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AckersStopped {
-    /// Those that are.
+    /// The stopped ackers.
     pub stopped: Vec<SiteName>,
-    /// How many there are.
+    /// The total number of ackers.
     pub ackers: u32,
     /// How many acknowledgements a commit waits for.
     pub wait_count: u32,
 }
 
-/// Whether a candidate may be opened.
+/// Whether a candidate may be made writable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It may: the lease is to be given to it by a write conditioned on [`Waiter::lease`]'s version.
+    /// The candidate may be made writable. Grant it the lease with a write that is conditional on the version of
+    /// [`Waiter::lease`].
     Open(Proof),
-    /// Not yet.
+    /// The candidate must wait.
     Wait {
-        /// How much longer on this process's monotonic clock.
+        /// The remaining time, on this process's monotonic clock.
         remaining: Duration,
-        /// For which lease or promise, as text.
+        /// A description of the lease or promise that must expire.
         what: String,
     },
-    /// Its sidecar has not consented to this epoch or a newer one, so it may still promise the former holder to stay back.
+    /// The candidate's sidecar has not consented to this epoch or a newer one, so it may still make promises to the
+    /// former holder.
     NoConsent {
         /// The epoch to consent to.
         epoch: LeaseEpoch,
     },
 }
 
-/// One wait for one revoked lease. Made from the answer of a conditioned write, never from a read; lost with its process.
+/// The wait for one revoked lease. It is created from the response to a conditional write, never from a read, and is
+/// lost when the process exits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiter {
     lease: WriteLease,
     former: HolderIdentity,
-    /// The longest duration that any version which this wait has overwritten was recorded with.
+    /// The longest duration recorded in any version that this wait has overwritten.
     duration: LeaseDuration,
     /// No renewal was accepted after this moment.
     renewed_by: MonotonicTime,
@@ -77,8 +81,10 @@ struct Consent {
 }
 
 impl Waiter {
-    /// The revocation `lease` was accepted, as its answer shows. No renewal was accepted after `renewed_by`: the moment of that answer, or
-    /// any earlier one at which the very version that it has overwritten had been read, if that was a renewal and no grant.
+    /// Starts the wait for the accepted revocation `lease`.
+    ///
+    /// No renewal was accepted after `renewed_by`. Pass the time of the revocation's response or, if the overwritten
+    /// version was a renewal and not a grant, any earlier time at which that exact version was read.
     pub fn revoked(lease: WriteLease, renewed_by: MonotonicTime) -> Self {
         Self {
             former: lease.holder.clone(),
@@ -93,19 +99,20 @@ impl Waiter {
         }
     }
 
-    /// The revocation was repeated over a newer version, whose answer came at `answered`: the former holder has released it in
-    /// the meantime, or has renewed or made it anew. Consents to older epochs are asked for again.
+    /// Continues after the revocation was repeated over a newer version, because the former holder released, renewed or
+    /// recreated the lease in the meantime. `answered` is the time of the response. Consents to older epochs must be
+    /// requested again.
     #[must_use]
     pub fn revoked_again(self, lease: WriteLease, answered: MonotonicTime) -> Self {
         let same_holder = lease.holder == self.former;
         let released = lease.state == LeaseState::Released;
-        // A release leaves the epoch as it is: when ours was the only revocation, no server has had a newer one.
+        // A release does not change the epoch. If ours was the only revocation, no server has held a newer one.
         let only_ours = same_holder && lease.epoch == self.lease.epoch.next();
         Self {
             needed: if only_ours { self.needed } else { lease.epoch },
             duration: self.duration.max(lease.duration),
             released,
-            // A fence that was read says nothing of a holder that has been given the lease since, the same one or another.
+            // An observed fence proves nothing once the lease has been granted again, to the same holder or another.
             fence_proven: self.fence_proven && only_ours,
             ackers_stopped: self.ackers_stopped.filter(|_| only_ours),
             former: lease.holder.clone(),
@@ -115,12 +122,12 @@ impl Waiter {
         }
     }
 
-    /// The revoked lease: the grant is conditioned on its version.
+    /// The revoked lease. The grant is conditional on its version.
     pub const fn lease(&self) -> &WriteLease {
         &self.lease
     }
 
-    /// Who may still take writes.
+    /// The server that may still accept writes.
     pub const fn former_holder(&self) -> &HolderIdentity {
         &self.former
     }
@@ -130,9 +137,9 @@ impl Waiter {
         self.needed
     }
 
-    /// A candidate's sidecar has consented; its answer came at `received`.
+    /// Records the consent of a candidate's sidecar, whose response arrived at `received`.
     pub fn consented(&mut self, candidate: &SiteName, consented: Consented, received: MonotonicTime) {
-        // The sidecar measured on its own clock, so its promise gets a twentieth of it for clocks of different speeds.
+        // The sidecar measured the promise on its own clock, so add 5% for clock drift.
         let runs_for = consented.promise_runs_for + consented.promise_runs_for / 20;
         let promise_ends = received.after(runs_for);
         let consent = self.consents.entry(candidate.clone()).or_insert(Consent {
@@ -143,21 +150,24 @@ impl Waiter {
         consent.promise_ends = consent.promise_ends.max(promise_ends);
     }
 
-    /// A live read after the revocation showed this server `super_read_only=ON`. It counts only for the former holder's server, and only
-    /// while no other program may lift the fence: the topology manager holds the claim and the authority lock while it reads.
+    /// Records that a live read after the revocation showed `super_read_only=ON` on this server. This counts only for
+    /// the former holder's server, and only while no other controller can lift the fence: the topology manager holds
+    /// the claim and the role lock during the read.
     pub fn fence_proven(&mut self, server_uuid: ServerUuid) {
         self.fence_proven |= server_uuid == self.former.server_uuid;
     }
 
-    /// The ackers of the former holder's server were stopped after the revocation, each of them seen so, and stay so.
+    /// Records that the ackers of the former holder's server were each confirmed stopped after the revocation, and will
+    /// stay stopped.
     pub fn ackers_stopped(&mut self, server_uuid: ServerUuid, stopped: AckersStopped) {
         if server_uuid == self.former.server_uuid {
             self.ackers_stopped = Some(stopped);
         }
     }
 
-    /// When the former holder can no longer go on by promises, once a site has consented that it has to ask. It asks the sites that its
-    /// lease names: the consent of a candidate that it does not know of makes none of them refuse (X-LEASE-02).
+    /// When promises can no longer extend the former holder's lease. Known once a site that the holder must ask has
+    /// consented. The holder asks only the sites that its lease names, and consent from any other candidate makes none
+    /// of them refuse (X-LEASE-02).
     fn promises_end(&self, candidate: &SiteName) -> Option<MonotonicTime> {
         let ends = |site: &SiteName| {
             let consent = self.consents.get(site).filter(|consent| consent.epoch >= self.needed);
@@ -169,7 +179,7 @@ impl Waiter {
         }
     }
 
-    /// Whether the site's sidecar is still to be asked for its consent.
+    /// Whether the site's sidecar must still be asked for its consent.
     pub fn lacks_consent_of(&self, site: &SiteName) -> bool {
         self.consents
             .get(site)
@@ -181,7 +191,7 @@ impl Waiter {
         self.lease.peers.iter().flatten()
     }
 
-    /// What proves that the former holder takes no writes, whatever its peers have promised to it.
+    /// The proof that the former holder accepts no writes, regardless of its peers' promises.
     pub fn stopped(&self) -> Option<Proof> {
         if self.released {
             return Some(Proof::Released);
@@ -192,7 +202,7 @@ impl Waiter {
         self.ackers_stopped.clone().map(Proof::AckersStopped)
     }
 
-    /// Whether the candidate may be opened at `now`.
+    /// Decides whether the candidate may be made writable at `now`.
     pub fn verdict(&self, candidate: &HolderIdentity, now: MonotonicTime) -> Verdict {
         if *candidate == self.former {
             return Verdict::Open(Proof::OwnLease);
@@ -274,8 +284,8 @@ mod tests {
         }
     }
 
-    /// X-LEASE-01: without the consent of its sidecar a candidate is never opened; with it, after the recorded duration and the
-    /// margin, whatever the spec says now.
+    /// X-LEASE-01: a candidate is never promoted without its sidecar's consent. With consent, it waits for the recorded
+    /// duration plus the margin, regardless of the current spec.
     #[test]
     fn waits_for_the_recorded_duration() {
         let pdx = holder("pdx", 2);
@@ -312,8 +322,8 @@ mod tests {
         assert_eq!(waiter.verdict(&pdx, at(10_500)), Verdict::Open(Proof::RanOut));
     }
 
-    /// X-LEASE-01: a released lease and a fence that was read on the former holder's server end the wait; a fence of another
-    /// server does not.
+    /// X-LEASE-01: a released lease ends the wait, as does a fence observed on the former holder's server. A fence on
+    /// another server does not.
     #[test]
     fn proofs_end_the_wait() {
         let pdx = holder("pdx", 2);
@@ -328,8 +338,8 @@ mod tests {
         assert_eq!(waiter.verdict(&pdx, at(1)), Verdict::Open(Proof::FenceRead));
     }
 
-    /// X-LEASE-01: a fence that was read proves nothing once the lease was given to that very server again; a release of what was
-    /// revoked leaves it proven.
+    /// X-LEASE-01: an observed fence proves nothing once the lease is granted to the same server again. Releasing the
+    /// revoked lease leaves the proof valid.
     #[test]
     fn a_fence_is_proven_until_the_lease_is_given_again() {
         let (iad, pdx) = (holder("iad", 1), holder("pdx", 2));
@@ -345,8 +355,8 @@ mod tests {
         assert!(matches!(given_again.verdict(&pdx, at(3)), Verdict::Wait { .. }));
     }
 
-    /// X-LEASE-02: a candidate that the holder does not know of is opened only once a site that it has to ask has consented too, and that
-    /// one's last promise has ended.
+    /// X-LEASE-02: a candidate unknown to the holder is promoted only after a site that the holder must ask has also
+    /// consented, and that site's last promise has expired.
     #[test]
     fn the_lease_names_whose_consent_is_needed() {
         let (pdx, sjc) = (holder("pdx", 2), holder("sjc", 3));
@@ -366,7 +376,7 @@ mod tests {
         assert_eq!(waiter.verdict(&sjc, at(21_000)), Verdict::Open(Proof::RanOut));
     }
 
-    /// X-LEASE-01: what a revocation overwrote counts again from zero, at the longest duration that was seen.
+    /// X-LEASE-01: a second revocation restarts the wait, with the longest duration seen.
     #[test]
     fn a_second_revocation_counts_from_zero() {
         let pdx = holder("pdx", 2);

@@ -1,4 +1,4 @@
-//! Whether the topology manager answers, as far as a run needs it (PF-DUR-09, PF-ADM-12).
+//! Handles a topology manager that is unavailable during a run (PF-DUR-09, PF-ADM-12).
 
 use bloodraven_types::annotation::{self, RunSince};
 use bloodraven_types::record::{PlannedFailover, Promotion};
@@ -7,56 +7,57 @@ use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, StepState, Ti
 use super::ending::{self, End};
 use super::stage::{PromotionStage, promotion_stage};
 use super::{admitting, authority};
+use crate::deadlines;
+use crate::ownership::claim;
 use crate::step::{Effect, Step, Verdict, Write};
-use crate::{claim, deadlines};
 
-/// What was heard of the group's topology manager.
+/// The result of the latest ping of the group's topology manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Manager {
-    /// It answers and knows its sites.
+    /// The manager responds and has polled its sites.
     Ready,
-    /// It answers and has not completed a poll.
+    /// The manager responds but has not completed a poll.
     NotReady,
-    /// It does not answer.
+    /// The manager does not respond.
     Absent,
 }
 
-/// What the manager's answer, or the lack of one, makes of the object. A run that waits for its claim says what it waits for; one that
-/// holds it is ended when the manager does not answer for too long.
+/// Applies the result of a manager ping to the live run. A run that is waiting for the claim records a wait reason. A
+/// run that holds the claim is ended if the manager stays unresponsive for too long.
 pub fn manager_seen(group: &Group, manager: Manager, now: Timestamp) -> Verdict {
     let now = now.whole_seconds();
     let Some(run) = claim::live_run(group) else {
         return Verdict::nothing();
     };
     if run.phase == Phase::Admitting {
-        return waiting(group, run, manager);
+        return update_manager_wait(group, run, manager);
     }
     if !run.phase.needs_claim() || claim::is_released(group, run.run_id) {
         return Verdict::nothing();
     }
-    match (manager, since(group, run)) {
-        (Manager::Absent, None) => Verdict::Write(mark(run, now)),
-        (Manager::Absent, Some(since)) if now >= since.after(deadlines::MANAGER_ABSENT) => {
-            Verdict::Write(ended(group, run, now))
+    match (manager, absent_since(group, run)) {
+        (Manager::Absent, None) => Verdict::Write(mark_absent(run, now)),
+        (Manager::Absent, Some(since)) if now >= since.after(deadlines::MANAGER_ABSENT_TIMEOUT) => {
+            Verdict::Write(end_without_manager(group, run, now))
         }
-        (Manager::Absent, Some(since)) if now >= since.after(deadlines::MANAGER_ABSENT_TOLD) => {
-            Verdict::Nothing(vec![stalled(run, since)])
+        (Manager::Absent, Some(since)) if now >= since.after(deadlines::MANAGER_ABSENT_WARNING_DELAY) => {
+            Verdict::Nothing(vec![stalled_event(run, since)])
         }
         (Manager::Absent, Some(_)) | (Manager::Ready | Manager::NotReady, None) => Verdict::nothing(),
-        (Manager::Ready | Manager::NotReady, Some(_)) => Verdict::Write(forget()),
+        (Manager::Ready | Manager::NotReady, Some(_)) => Verdict::Write(clear_absent()),
     }
 }
 
-/// A run without the claim waits for its manager, and says so once its request is validated: only then is the manager asked for the claim's
-/// probes.
-fn waiting(group: &Group, run: &PlannedFailover, manager: Manager) -> Verdict {
+/// Records or clears the manager-related wait reason of a run without the claim. This applies only to a validated
+/// request, because the manager is not asked for the admission probes before validation.
+fn update_manager_wait(group: &Group, run: &PlannedFailover, manager: Manager) -> Verdict {
     if run.admission.validation_time.is_none() {
         return Verdict::nothing();
     }
     let waits = run.admission.wait_reason;
     match manager {
         Manager::Absent => {
-            let detail = "no topology manager answers for the group";
+            let detail = "no topology manager is responding for the group";
             admitting::wait(group, run, WaitReason::ManagerAbsent, detail)
         }
         Manager::NotReady => {
@@ -69,36 +70,36 @@ fn waiting(group: &Group, run: &PlannedFailover, manager: Manager) -> Verdict {
                 Some(WaitReason::ManagerAbsent | WaitReason::ManagerNotReady | WaitReason::ManagerRetiring)
             ) =>
         {
-            // The wait is over, and the probes are asked for anew.
+            // Clearing the wait reason writes a new revision, which requests the probes again.
             let mut run = run.clone();
             run.admission.wait_reason = None;
             run.admission.wait_detail = None;
-            run.message = "admitting: the topology manager answers again".to_owned();
+            run.message = "admitting: the topology manager is responding again".to_owned();
             Verdict::Write(Step::status(group, run))
         }
         Manager::Ready => Verdict::nothing(),
     }
 }
 
-/// Since when the run has been without a manager.
-fn since(group: &Group, run: &PlannedFailover) -> Option<Timestamp> {
+/// Returns the time since which the run has had no manager.
+fn absent_since(group: &Group, run: &PlannedFailover) -> Option<Timestamp> {
     let absent = RunSince::parse(group.annotation(annotation::MANAGER_ABSENT_SINCE)?).ok()?;
     (absent.run_id == run.run_id).then_some(absent.since)
 }
 
-fn mark(run: &PlannedFailover, now: Timestamp) -> Step {
+fn mark_absent(run: &PlannedFailover, now: Timestamp) -> Step {
     let value = RunSince {
         run_id: run.run_id,
         since: now,
     };
-    written(Some(value.to_string()))
+    write_absent_since(Some(value.to_string()))
 }
 
-fn forget() -> Step {
-    written(None)
+fn clear_absent() -> Step {
+    write_absent_since(None)
 }
 
-fn written(value: Option<String>) -> Step {
+fn write_absent_since(value: Option<String>) -> Step {
     Step {
         write: Write::Annotations(
             [(annotation::MANAGER_ABSENT_SINCE.to_owned(), value)]
@@ -110,25 +111,25 @@ fn written(value: Option<String>) -> Step {
     }
 }
 
-fn stalled(run: &PlannedFailover, since: Timestamp) -> Effect {
+fn stalled_event(run: &PlannedFailover, since: Timestamp) -> Effect {
     Effect::Event {
         reason: EventReason::PlannedFailoverStalledManagerAbsent,
         message: format!(
-            "no topology manager answers for the group since {since}; planned failover {} holds the claim and ends without one at {}",
+            "no topology manager has responded for the group since {since}; planned failover {} holds the claim and will be ended at {} unless a manager responds",
             run.run_id,
-            since.after(deadlines::MANAGER_ABSENT)
+            since.after(deadlines::MANAGER_ABSENT_TIMEOUT)
         ),
     }
 }
 
-/// The end without a look at any server. A promotion that was confirmed is applied; its publication is the next manager's.
-fn ended(group: &Group, run: &PlannedFailover, now: Timestamp) -> Step {
+/// Ends the run without contacting any server. A confirmed promotion is recorded, and the next manager publishes it.
+fn end_without_manager(group: &Group, run: &PlannedFailover, now: Timestamp) -> Step {
     if let Some(step) = authority::overruled(group, run, now) {
         return step;
     }
     let absent = format!(
         "no topology manager for {}",
-        bloodraven_types::ConfigDuration::new(deadlines::MANAGER_ABSENT)
+        bloodraven_types::ConfigDuration::new(deadlines::MANAGER_ABSENT_TIMEOUT)
     );
     if let (Phase::Promoting, Some(promotion), PromotionStage::Recorded { at }) =
         (run.phase, &run.promotion, promotion_stage(group, run))
@@ -153,10 +154,10 @@ fn ended(group: &Group, run: &PlannedFailover, now: Timestamp) -> Step {
         };
         return ending::succeeded_as(group, &confirmed, end, now);
     }
-    let outcome = ending::unlooked(run);
+    let outcome = ending::outcome_without_probe(run);
     let decided = run.rollback.as_ref().filter(|_| outcome == Outcome::SourceLeftFenced);
     let warnings = if outcome == Outcome::SourceLeftFenced {
-        ending::left_behind(group, run)
+        ending::left_fenced_warnings(group, run)
     } else {
         Vec::new()
     };

@@ -1,14 +1,15 @@
-//! The first record of a run with the settings that bind it, and the cooldown that a new one waits for.
+//! Creates the initial record and settings of a run, and checks the failover cooldown.
 
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::record::{Admission, DragonflySettings, PlannedFailover, Settings};
 use bloodraven_types::{Group, Phase, Reason, Revision, RunId, Timestamp};
 
 use super::refusal::Refusal;
-use crate::deadlines::CLOCKS_APART;
-use crate::{deadlines, history};
+use crate::deadlines;
+use crate::deadlines::MAX_HOST_CLOCK_SKEW;
+use crate::status::history;
 
-/// The first record of a run: an id, the settings that bind it, and nothing owned.
+/// Creates the initial record of a run, with its id and a snapshot of its settings. The run holds no claim yet.
 pub(super) fn new_run(
     group: &Group,
     run_id: RunId,
@@ -41,7 +42,7 @@ pub(super) fn new_run(
     }
 }
 
-/// The values that would bind a run that is accepted now (PF-SET-02).
+/// Returns the effective settings for a run that is accepted now (PF-SET-02).
 pub(super) fn settings(group: &Group, request: &PlannedFailoverRequest) -> Settings {
     let spec = &group.spec.planned_failover;
     let dragonfly = group.spec.dragonfly.as_ref().filter(|dragonfly| dragonfly.enabled);
@@ -79,11 +80,12 @@ pub(super) fn cooldown(group: &Group, now: Timestamp) -> Result<(), Refusal> {
 
 pub(super) fn cooldown_detail(group: &Group, until: Timestamp, now: Timestamp) -> String {
     let cooldown = group.spec.failover_cooldown;
-    let detail = format!("a failover was recorded within failoverCooldown ({cooldown}); it is over at {until}");
-    if until.since(now).saturating_sub(cooldown.get()) <= CLOCKS_APART {
+    let detail =
+        format!("a failover was recorded within failoverCooldown ({cooldown}); the cooldown expires at {until}");
+    if until.since(now).saturating_sub(cooldown.get()) <= MAX_HOST_CLOCK_SKEW {
         return detail;
     }
-    // Failovers are ordered by their time, so a run that began before the record's time could not be recorded (PF-PUB-03).
+    // Failovers are ordered by time, so a run that started before the record's time could not be recorded (PF-PUB-03).
     format!(
         "{detail}. The record's time is in the future, so a controller's clock is or was wrong: see k8s/runbook.md#a-clock-was-wrong"
     )

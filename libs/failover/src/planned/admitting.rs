@@ -2,10 +2,10 @@
 
 use bloodraven_types::annotation::{self, PlannedFailoverRequest};
 use bloodraven_types::command::{Command, ProbeGrant};
+use bloodraven_types::enums::OnCooldown;
 use bloodraven_types::fact::Granted;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::record::{Admission, ClaimBaseline, Fence, PlannedFailover};
-use bloodraven_types::words::OnCooldown;
 use bloodraven_types::{EventReason, Group, Phase, Reason, StepState, Timestamp, WaitReason, Warning};
 
 use super::deferral::Deferral;
@@ -13,8 +13,11 @@ use super::refusal::Refusal;
 use super::request::{self, validate};
 use super::settlement::{Settlement, settlement};
 use super::{acceptance, ending};
+use crate::checks::waits;
+use crate::deadlines;
+use crate::ownership::claim;
+use crate::status::history;
 use crate::step::{AdmissionFact, Input, Step, Verdict, Write};
-use crate::{claim, deadlines, history, waits};
 
 /// Only a validated run asks for the claim.
 pub(super) fn commands(_: &Group, run: &PlannedFailover) -> Vec<Command> {
@@ -30,18 +33,23 @@ pub(super) fn commands(_: &Group, run: &PlannedFailover) -> Vec<Command> {
     }
 }
 
-pub(super) fn admitting(group: &Group, run: &PlannedFailover, told: Option<AdmissionFact>, now: Timestamp) -> Verdict {
-    // Whatever else is told: a run that was withdrawn takes no claim. Its request may still stand, and goes as well.
+pub(super) fn admitting(
+    group: &Group,
+    run: &PlannedFailover,
+    reported: Option<AdmissionFact>,
+    now: Timestamp,
+) -> Verdict {
+    // A withdrawn run never takes the claim, whatever the input. Its request annotation, if still set, is removed too.
     if is_withdrawn(group, run) {
-        let detail = "it was withdrawn, or its annotation was removed, while it waited";
+        let detail = "the request was withdrawn, or its annotation was removed, while it was waiting";
         return Verdict::Write(ending::not_started(group, run.clone(), Reason::Canceled, detail, now));
     }
-    match told {
-        Some(AdmissionFact::Granted(granted)) => granted_now(group, run, &granted, now),
-        Some(AdmissionFact::Waiting(waiting)) => match judged(group, run, now) {
+    match reported {
+        Some(AdmissionFact::Granted(granted)) => handle_grant(group, run, &granted, now),
+        Some(AdmissionFact::Waiting(waiting)) => match check_admissible(group, run, now) {
             Ok(()) => wait(group, run, waiting.reason, &waiting.detail),
-            // Only one reason is recorded, and one that the object itself gives goes first: else the two would replace each other at each
-            // look.
+            // Only one wait reason is recorded, and a reason derived from the object takes precedence. Otherwise the
+            // two reasons would overwrite each other on every probe.
             Err(refusal) => refuse(group, run, refusal, now),
         },
         Some(AdmissionFact::Refused(refused)) => Verdict::Write(ending::not_started(
@@ -51,24 +59,27 @@ pub(super) fn admitting(group: &Group, run: &PlannedFailover, told: Option<Admis
             &refused.detail,
             now,
         )),
-        None => pass(group, run, now),
+        None => reevaluate(group, run, now),
     }
 }
 
-/// Whether an administrator has withdrawn this very run: by its name, or by removing the annotation that it keeps until its validation.
+/// Whether an administrator has withdrawn this run, either by cancelling its id or by removing its request annotation
+/// before validation.
 fn is_withdrawn(group: &Group, run: &PlannedFailover) -> bool {
     let names_it = |key| group.annotation(key).map(str::trim) == Some(run.run_id.to_string().as_str());
     let is_removed = keeps_request(run) && group.annotation(annotation::PLANNED_FAILOVER).is_none();
     names_it(annotation::CANCEL) || is_removed && !names_it(annotation::OVERWRITTEN)
 }
 
-/// Whether the run waits for its validation, until which its annotation stays (PF-REQ-10).
+/// Whether the run still awaits validation. The request annotation is kept until then (PF-REQ-10).
 fn keeps_request(run: &PlannedFailover) -> bool {
     run.phase == Phase::Admitting && run.admission.validation_time.is_none()
 }
 
-/// The status writer removes another request that has overwritten a waiting run's own (PF-REQ-06). That is no withdrawal, and the same write
-/// says so. The note goes when the run's own request stands again.
+/// Records that a waiting run's request was overwritten, so that this is not mistaken for a withdrawal.
+///
+/// The status writer removes a different request that has overwritten the run's own (PF-REQ-06), and sets the
+/// `OVERWRITTEN` annotation in the same write. That annotation is removed when the run's own request is set again.
 pub(super) fn note_overwritten(group: &Group, mut verdict: Verdict) -> Verdict {
     let Some(run) = claim::live_run(group).filter(|run| keeps_request(run)) else {
         return verdict;
@@ -90,16 +101,16 @@ pub(super) fn note_overwritten(group: &Group, mut verdict: Verdict) -> Verdict {
     verdict
 }
 
-/// One look at a waiting run: its deadline, its validation, its annotation (PF-ADM-03, PF-ADM-04).
-fn pass(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
-    match judged(group, run, now) {
-        Ok(()) => accepted(group, run, now),
+/// Re-evaluates a waiting run: its deadline, its validation and its annotation (PF-ADM-03, PF-ADM-04).
+fn reevaluate(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
+    match check_admissible(group, run, now) {
+        Ok(()) => record_validation(group, run, now),
         Err(refusal) => refuse(group, run, refusal, now),
     }
 }
 
-/// Whether the run may go on as this read of the object shows it.
-fn judged(group: &Group, run: &PlannedFailover, now: Timestamp) -> Result<(), Refusal> {
+/// Checks whether the run may proceed, given this read of the object.
+fn check_admissible(group: &Group, run: &PlannedFailover, now: Timestamp) -> Result<(), Refusal> {
     if run.admission.deadline_time.is_some_and(|deadline| now >= deadline) {
         let detail = match (run.admission.wait_reason, &run.admission.wait_detail) {
             (Some(reason), Some(detail)) => format!("the claim was not granted; last wait reason {reason}: {detail}"),
@@ -117,7 +128,7 @@ fn judged(group: &Group, run: &PlannedFailover, now: Timestamp) -> Result<(), Re
             detail,
         });
     }
-    // A request that waited before its validation still has its annotation, and with it what it expects (X-CAS-01).
+    // A request that is not validated yet still has its annotation, which holds the expected active site (X-CAS-01).
     let refusal = own_request(group, run)
         .filter(|_| run.admission.validation_time.is_none())
         .and_then(|request| request::unexpected_active_site(group, &request));
@@ -127,20 +138,20 @@ fn judged(group: &Group, run: &PlannedFailover, now: Timestamp) -> Result<(), Re
     }
 }
 
-/// The copy of the run's own request that still stands, when there is one.
+/// Returns the request annotation if it is a copy of the run's own request.
 fn own_request(group: &Group, run: &PlannedFailover) -> Option<PlannedFailoverRequest> {
     ending::own_request(group, run).and_then(|value| PlannedFailoverRequest::parse(value).ok())
 }
 
-/// Validation accepts: the first time that is recorded, and from then on a copy of the request is removed (PF-REQ-10).
-fn accepted(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
+/// Records the first successful validation. On later passes, removes any copy of the run's request (PF-REQ-10).
+fn record_validation(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
     if run.admission.validation_time.is_none() {
         let mut run = run.clone();
         run.admission.validation_time = Some(now);
         run.admission.wait_reason = None;
         run.admission.wait_detail = None;
         run.message = format!(
-            "admitting: asking for the claim to move the primary to \"{}\"",
+            "admitting: requesting the claim to move the primary to \"{}\"",
             run.target_site
         );
         return Verdict::Write(Step::status(group, run).then(Input::Tick));
@@ -158,7 +169,7 @@ fn refuse(group: &Group, run: &PlannedFailover, refusal: Refusal, now: Timestamp
             Verdict::Write(ending::not_started(group, run.clone(), reason, &detail, now))
         }
         Refusal::Wait { reason, detail } => wait(group, run, reason, &detail),
-        // A hold is refused while a run is active, so the two met at the same moment: the run gives way (PF-ADM-07).
+        // Holds are refused while a run is active, so this hold raced with the run. The run yields (PF-ADM-07).
         Refusal::Hold { detail, .. } => Verdict::Write(ending::not_started(
             group,
             run.clone(),
@@ -172,7 +183,7 @@ fn refuse(group: &Group, run: &PlannedFailover, refusal: Refusal, now: Timestamp
                 && group.annotation(annotation::PLANNED_FAILOVER).is_some()
                 && group.spec.planned_failover.on_cooldown == OnCooldown::Defer;
             if may_defer {
-                // It waited before its first validation and still has its annotation (PF-ADM-06).
+                // The run was never validated, so it still has the annotation that a deferral needs (PF-ADM-06).
                 return Verdict::Write(Deferral::of_cooldown(group, until, now).step(group, run.clone()));
             }
             Verdict::Write(ending::not_started(
@@ -186,9 +197,9 @@ fn refuse(group: &Group, run: &PlannedFailover, refusal: Refusal, now: Timestamp
     }
 }
 
-/// Records a wait only when it is for something else than before (PF-ADM-12).
+/// Records a wait only if its cause has changed (PF-ADM-12).
 pub(super) fn wait(group: &Group, run: &PlannedFailover, reason: WaitReason, detail: &str) -> Verdict {
-    if !waits::is_news_to(&run.admission, reason, detail) {
+    if waits::is_recorded(&run.admission, reason, detail) {
         return Verdict::nothing();
     }
     let mut run = run.clone();
@@ -199,27 +210,27 @@ pub(super) fn wait(group: &Group, run: &PlannedFailover, reason: WaitReason, det
     Verdict::Write(Step::status(group, run).event(EventReason::PlannedFailoverAdmissionDelayed, message))
 }
 
-/// The probes passed: judge once more against this read, then take the claim.
-fn granted_now(group: &Group, run: &PlannedFailover, granted: &Granted, now: Timestamp) -> Verdict {
+/// Handles successful probes: validates the run again against this read, then takes the claim.
+fn handle_grant(group: &Group, run: &PlannedFailover, granted: &Granted, now: Timestamp) -> Verdict {
     if run.admission.validation_time.is_none() {
-        // The claim's probes were not asked for yet: this answer is to a request of an earlier wait.
-        return pass(group, run, now);
+        // This run has not requested the probes yet, so the grant responds to a request from an earlier wait.
+        return reevaluate(group, run, now);
     }
-    if let Err(refusal) = judged(group, run, now) {
+    if let Err(refusal) = check_admissible(group, run, now) {
         return refuse(group, run, refusal, now);
     }
     if group.status.active_site.as_ref() != Some(&granted.source) {
         let detail = format!(
-            "the probes found \"{}\" writable, the status names another site",
+            "the probes found \"{}\" writable, but the status reports a different active site",
             granted.source
         );
         return wait(group, run, WaitReason::AuthorityUnsettled, &detail);
     }
-    if let Some(detail) = outdated(granted, now) {
+    if let Some(detail) = stale_grant_detail(granted, now) {
         return wait(group, run, WaitReason::PreflightFailed, &detail);
     }
     Verdict::Write(match history::baseline(group) {
-        Ok(baseline) => claimed(group, run.clone(), granted, baseline, now),
+        Ok(baseline) => take_claim(group, run.clone(), granted, baseline, now),
         Err(error) => {
             let detail = error.to_string();
             ending::not_started(group, run.clone(), Reason::InvalidFailoverState, &detail, now)
@@ -227,8 +238,8 @@ fn granted_now(group: &Group, run: &PlannedFailover, granted: &Granted, now: Tim
     })
 }
 
-/// Takes the claim and announces the fence in one write (PF-FEN-01).
-fn claimed(
+/// Takes the claim and records the fence intent in one write (PF-FEN-01).
+fn take_claim(
     group: &Group,
     mut run: PlannedFailover,
     granted: &Granted,
@@ -271,19 +282,19 @@ fn claimed(
             since: Some(now),
             ..ClaimStatus::default()
         });
-        // The probes have just found a site that takes writes.
+        // The probes have just found a writable site, so any unattributed fence has been lifted.
         status.unattributed_fence = None;
     }
     step
 }
 
-/// A grant is evidence of its moment. One that was held up, by the bus or by an API server that hung, is asked for again: the record of the
-/// wait does that. Two clocks that differ make every grant look so, and are named for it.
-fn outdated(granted: &Granted, now: Timestamp) -> Option<String> {
+/// Returns a wait detail if the grant is too old to act on, for example after a delay on the bus or at the API server.
+/// Recording the wait requests new probes. Clock skew makes every grant appear stale, so the detail mentions it.
+fn stale_grant_detail(granted: &Granted, now: Timestamp) -> Option<String> {
     let time = granted.time?;
-    // The record counts whole seconds.
+    // The record has a resolution of one second.
     let (behind, ahead) = (now.since(time), time.since(now));
-    if behind.max(ahead) <= deadlines::EVIDENCE {
+    if behind.max(ahead) <= deadlines::GRANT_MAX_AGE {
         return None;
     }
     let apart = if behind > ahead {
@@ -292,12 +303,12 @@ fn outdated(granted: &Granted, now: Timestamp) -> Option<String> {
         format!("{}s from now", ahead.as_secs())
     };
     Some(format!(
-        "the probes passed {apart} by the clock of status-writer, so they are made again; if that is said of each, the clock of \
-         topology-manager differs from it: synchronise them"
+        "the probes passed {apart} by the status-writer clock and will be repeated; if this persists, the status-writer and \
+         topology-manager clocks differ: synchronise them"
     ))
 }
 
-/// What the probes found that qualifies the run from its start.
+/// Returns the warnings that the admission probes attach to the run.
 fn warnings(granted: &Granted) -> Vec<Warning> {
     let silent = (!granted.unreachable_readers.is_empty()).then_some(Warning::UnreachablePeers);
     let mut warnings: Vec<Warning> = silent.into_iter().collect();

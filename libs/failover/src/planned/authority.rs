@@ -1,31 +1,32 @@
-//! What ends or turns back a run of any phase before its own facts are heard: sites that are gone, authority that moved,
-//! a record that contradicts itself.
+//! Conditions that end or roll back a run in any phase, before its input is processed: a removed site, a concurrent
+//! failover, or an inconsistent record.
 
 use bloodraven_types::record::{PlannedFailover, Rollback};
 use bloodraven_types::{Group, Outcome, Reason, Timestamp};
 
-use super::ending::{self, End, may_have_written, roll_back, unlooked};
+use super::ending::{self, End, may_have_written, outcome_without_probe, roll_back};
 use super::stage::{PromotionStage, promotion_stage};
+use crate::ownership::claim;
+use crate::status::history;
 use crate::step::Step;
-use crate::{claim, history};
 
-/// The end or the turn that the object itself asks of a run, whatever the input is.
+/// Returns the termination or rollback that the object's state requires, regardless of the input.
 pub(super) fn overruled(group: &Group, run: &PlannedFailover, now: Timestamp) -> Option<Step> {
     if !run.phase.needs_claim() || claim::is_released(group, run.run_id) {
         return None;
     }
-    removed_site(group, run, now).or_else(|| authority_moved(group, run, now))
+    end_if_site_removed(group, run, now).or_else(|| handle_authority_change(group, run, now))
 }
 
-/// The run's source or target is no longer in the spec: it ends at once, without touching any server (PF-CLM-07).
-fn removed_site(group: &Group, run: &PlannedFailover, now: Timestamp) -> Option<Step> {
+/// Ends the run immediately, without contacting any server, if its source or target has left the spec (PF-CLM-07).
+fn end_if_site_removed(group: &Group, run: &PlannedFailover, now: Timestamp) -> Option<Step> {
     let missing = std::iter::once(&run.target_site)
         .chain(run.source_site.as_ref())
         .find(|site| group.site(site).is_none())?;
     let message =
         format!("site \"{missing}\" was removed from spec.sites during the run; check the remaining sites by hand");
     let end = End {
-        outcome: unlooked(run),
+        outcome: outcome_without_probe(run),
         reason: Some(Reason::UnknownSite),
         warnings: Vec::new(),
         message,
@@ -34,15 +35,15 @@ fn removed_site(group: &Group, run: &PlannedFailover, now: Timestamp) -> Option<
     Some(ending::end(group, run.clone(), end, now))
 }
 
-/// Another failover was recorded while the run held its claim, so the run's proofs no longer hold (PF-CLM-05).
+/// Handles a failover that was recorded while the run held the claim, which invalidates the run's evidence (PF-CLM-05).
 ///
-/// Before the promotion's intent it goes back, after it the result cannot be explained. A run that goes back already
-/// leaves the target alone from here on.
-fn authority_moved(group: &Group, run: &PlannedFailover, now: Timestamp) -> Option<Step> {
+/// Before the promotion intent, the run rolls back. After the intent, it requires manual recovery. A run that is
+/// already rolling back no longer touches the target.
+fn handle_authority_change(group: &Group, run: &PlannedFailover, now: Timestamp) -> Option<Step> {
     if history::authority_holds(group, run) {
         return None;
     }
-    let detail = "a failover was recorded beside the run since it took its claim";
+    let detail = "another failover was recorded after the run took the claim";
     if may_have_written(run) {
         if promotion_stage(group, run) != PromotionStage::Intended {
             return None;

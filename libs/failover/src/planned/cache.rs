@@ -1,14 +1,15 @@
-//! `WaitingForDragonflySync` and `PromotingDragonfly`: the cache's part, bounded so that it never holds MySQL up for long.
+//! The cache phases, `WaitingForDragonflySync` and `PromotingDragonfly`. Both have deadlines, because they extend
+//! MySQL's write outage.
 
 use std::time::Duration;
 
 use bloodraven_types::cache::{CachePromotionResult, CacheSiteRole, DragonflyStatus};
 use bloodraven_types::command::{Command, SyncCache, TakeOverCache};
+use bloodraven_types::enums::OnSyncTimeout;
 use bloodraven_types::fact::{CacheFailed, CacheOffset, CacheSynced, CacheTakenOver};
 use bloodraven_types::record::{
     DragonflyRun, DragonflySettings, OffsetState, PlannedFailover, Sessions, Takeover, TakeoverMethod,
 };
-use bloodraven_types::words::OnSyncTimeout;
 use bloodraven_types::{EventReason, Group, Phase, Reason, StepState, Timestamp};
 
 use super::ending::{inconsistent, roll_back};
@@ -23,7 +24,7 @@ pub(super) fn commands(run: &PlannedFailover) -> Vec<Command> {
     };
     let target = run.target_site.clone();
     match (&dragonfly.takeover, dragonfly.sync_wait_start_time) {
-        // Once it has succeeded there is nothing left to ask for: the next write is the promotion's intent.
+        // A successful takeover needs no further command: the next write records the promotion intent.
         (Some(takeover), _) if takeover.state == StepState::Succeeded => Vec::new(),
         (Some(takeover), _) => vec![Command::TakeOverCache(TakeOverCache {
             source: source.clone(),
@@ -42,14 +43,15 @@ pub(super) fn commands(run: &PlannedFailover) -> Vec<Command> {
     }
 }
 
-/// A target that has kept up takes over in milliseconds, so a longer timeout would only prolong a takeover that is stuck. One that
-/// needed time to catch up gets that much again, for what was written meanwhile (PF-DFY-03).
+/// A caught-up target takes over in milliseconds, so a longer timeout would only prolong a stuck takeover. A target
+/// that needed time to catch up gets that time again, to apply the writes made since (PF-DFY-03).
 fn takeover_seconds(settings: &DragonflySettings, dragonfly: &DragonflyRun) -> u64 {
     let waited = Duration::from_secs(dragonfly.sync_wait_seconds.unwrap_or(0));
     cache_topology::timeout_seconds(deadlines::CACHE_TAKEOVER + waited, settings.max_sync_wait)
 }
 
-/// Records that admission decided to leave the cache where it is, and returns what to report. Does nothing for other runs.
+/// Records admission's decision not to move the cache, and returns the Event and metric to emit. Does nothing for other
+/// runs.
 pub(super) fn skip(group: &Group, run: &mut PlannedFailover) -> Vec<Effect> {
     let Some(why) = &run.admission.cache_skip_reason else {
         return Vec::new();
@@ -62,7 +64,7 @@ pub(super) fn skip(group: &Group, run: &mut PlannedFailover) -> Vec<Effect> {
     }
     effects.push(Effect::Event {
         reason: EventReason::DragonflySyncTimedOut,
-        message: format!("the cache of \"{}\" did not take over: {why}", run.target_site),
+        message: format!("the cache at \"{}\" did not take over: {why}", run.target_site),
     });
     run.dragonfly = Some(DragonflyRun {
         reason: Some(Reason::DragonflySyncTimeout),
@@ -81,7 +83,7 @@ fn with_caches(mut step: Step, change: impl FnOnce(&mut DragonflyStatus)) -> Ste
     step
 }
 
-/// Past this no takeover is started (PF-DFY-07).
+/// No takeover starts later than this after the intent (PF-DFY-07).
 fn takeover_limit(settings: &DragonflySettings) -> Duration {
     deadlines::CACHE_GATES + settings.max_sync_wait.get() + deadlines::CACHE_REPLY
 }
@@ -89,17 +91,17 @@ fn takeover_limit(settings: &DragonflySettings) -> Duration {
 pub(super) fn waiting_for_sync(
     group: &Group,
     run: &PlannedFailover,
-    told: Option<CacheFact>,
+    fact: Option<CacheFact>,
     now: Timestamp,
 ) -> Verdict {
     let (Some(settings), Some(dragonfly)) = (&run.settings.dragonfly, &run.dragonfly) else {
         return inconsistent(group, run, "no cache settings in WaitingForDragonflySync", now);
     };
-    match told {
-        Some(CacheFact::Offset(offset)) => offset_now(group, run, dragonfly, &offset, now),
-        Some(CacheFact::Synced(synced)) => synced_now(group, run, dragonfly, &synced, now),
-        Some(CacheFact::Failed(failed)) => without_cache(group, run, &failed, now),
-        // Nothing has asked for a takeover yet.
+    match fact {
+        Some(CacheFact::Offset(offset)) => record_offset(group, run, dragonfly, &offset, now),
+        Some(CacheFact::Synced(synced)) => record_synced(group, run, dragonfly, &synced, now),
+        Some(CacheFact::Failed(failed)) => handle_failure(group, run, &failed, now),
+        // No takeover has been requested yet.
         Some(CacheFact::TakenOver(_)) => Verdict::nothing(),
         None => {
             let limit = settings.max_sync_wait.get() + deadlines::RECORD_WRITER_GRACE;
@@ -113,12 +115,12 @@ pub(super) fn waiting_for_sync(
                 "the target cache did not reach the offset within {}",
                 settings.max_sync_wait
             );
-            without_cache(group, run, &failure(Reason::DragonflySyncTimeout, detail), now)
+            handle_failure(group, run, &failure(Reason::DragonflySyncTimeout, detail), now)
         }
     }
 }
 
-fn offset_now(
+fn record_offset(
     group: &Group,
     run: &PlannedFailover,
     dragonfly: &DragonflyRun,
@@ -140,21 +142,26 @@ fn offset_now(
         ..dragonfly.clone()
     });
     if state == OffsetState::Unavailable {
-        let detail = "the source cache's offset could not be read".to_owned();
-        return without_cache(group, &next, &failure(Reason::DragonflySyncTimeout, detail), now);
+        let detail = "cannot read the source cache's offset".to_owned();
+        // The source may only be busy. If it is gone, the reconciler reports the loss when it promotes a replica.
+        let failed = CacheFailed {
+            no_loss_found: true,
+            ..failure(Reason::DragonflySyncTimeout, detail)
+        };
+        return handle_failure(group, &next, &failed, now);
     }
     Verdict::Write(Step::status(group, next))
 }
 
-fn synced_now(
+fn record_synced(
     group: &Group,
     run: &PlannedFailover,
     dragonfly: &DragonflyRun,
     synced: &CacheSynced,
     now: Timestamp,
 ) -> Verdict {
-    // Synced means: with the offset on the record, or with the one captured in the same look when there is none yet.
-    // Short of it, this is some other offset's word.
+    // The target must have reached the recorded offset or, if none is recorded yet, the offset captured in the same
+    // poll. A fact with a lower target offset refers to a different capture.
     let captured = match dragonfly.source_offset_state {
         Some(_) => dragonfly.source_offset,
         None => synced.source_offset,
@@ -178,22 +185,23 @@ fn synced_now(
         }),
         ..dragonfly.clone()
     });
-    let message = format!("the cache of \"{}\" is to take over", run.target_site);
+    let message = format!("promoting the cache at \"{}\"", run.target_site);
     let step = Step::status(group, next).event(EventReason::DragonflyPromotionStarted, message);
     Verdict::Write(with_caches(step, |caches| {
         cache_topology::record_candidate(caches, &run.target_site)
     }))
 }
 
-pub(super) fn promoting(group: &Group, run: &PlannedFailover, told: Option<CacheFact>, now: Timestamp) -> Verdict {
+pub(super) fn promoting(group: &Group, run: &PlannedFailover, fact: Option<CacheFact>, now: Timestamp) -> Verdict {
     let (Some(settings), Some(dragonfly)) = (&run.settings.dragonfly, &run.dragonfly) else {
         return inconsistent(group, run, "no cache settings in PromotingDragonfly", now);
     };
     let Some(takeover) = &dragonfly.takeover else {
         return inconsistent(group, run, "no takeover intent in PromotingDragonfly", now);
     };
-    match told {
-        // Its success is on the record: whatever is told of the takeover now is late, and the run goes on (PF-DFY-04).
+    match fact {
+        // The takeover is recorded as successful, so any further fact about it is late and the run continues
+        // (PF-DFY-04).
         Some(CacheFact::TakenOver(_) | CacheFact::Failed(_)) | None if takeover.state == StepState::Succeeded => {
             let mut next = run.clone();
             let Some(promotion) = &run.promotion else {
@@ -202,9 +210,9 @@ pub(super) fn promoting(group: &Group, run: &PlannedFailover, told: Option<Cache
             intend_promotion(&mut next, promotion.target_server_uuid, now);
             Verdict::Write(Step::status(group, next))
         }
-        Some(CacheFact::TakenOver(taken)) => taken_over_now(group, run, dragonfly, takeover, &taken, now),
-        Some(CacheFact::Failed(failed)) => without_cache(group, run, &failed, now),
-        // The offsets were compared before; a look that comes late changes nothing.
+        Some(CacheFact::TakenOver(taken)) => record_takeover(group, run, dragonfly, takeover, &taken, now),
+        Some(CacheFact::Failed(failed)) => handle_failure(group, run, &failed, now),
+        // The offsets were already compared, so a late report changes nothing.
         Some(CacheFact::Offset(_) | CacheFact::Synced(_)) => Verdict::nothing(),
         None => {
             let limit = takeover_limit(settings) + deadlines::RECORD_WRITER_GRACE;
@@ -212,13 +220,13 @@ pub(super) fn promoting(group: &Group, run: &PlannedFailover, told: Option<Cache
                 return Verdict::nothing();
             }
             let detail = "the cache takeover was not confirmed in time".to_owned();
-            without_cache(group, run, &failure(Reason::DragonflyPromotionFailed, detail), now)
+            handle_failure(group, run, &failure(Reason::DragonflyPromotionFailed, detail), now)
         }
     }
 }
 
-/// The takeover's result has its own write while the phase still reads PromotingDragonfly.
-fn taken_over_now(
+/// Records the takeover's result in a separate write, while the phase is still `PromotingDragonfly`.
+fn record_takeover(
     group: &Group,
     run: &PlannedFailover,
     dragonfly: &DragonflyRun,
@@ -238,7 +246,7 @@ fn taken_over_now(
         sessions: Some(Sessions::Preserved),
         ..dragonfly.clone()
     });
-    let message = format!("the cache of \"{}\" took over", run.target_site);
+    let message = format!("the cache at \"{}\" took over", run.target_site);
     let step = Step::status(group, next)
         .event(EventReason::DragonflyPromotionSucceeded, message)
         .effect(promoted(run, CachePromotionResult::Success));
@@ -248,12 +256,13 @@ fn taken_over_now(
     Verdict::Write(step.then(Input::Tick))
 }
 
-/// The cache cannot follow: `onSyncTimeout` decides (PF-DFY-08). What became of MySQL meanwhile is not the cache's affair.
-fn without_cache(group: &Group, run: &PlannedFailover, failed: &CacheFailed, now: Timestamp) -> Verdict {
+/// Handles a failed cache phase. `onSyncTimeout` decides for cache failures (PF-DFY-08); a MySQL failure always rolls
+/// back.
+fn handle_failure(group: &Group, run: &PlannedFailover, failed: &CacheFailed, now: Timestamp) -> Verdict {
     let mut next = run.clone();
     let mut dragonfly = next.dragonfly.take().unwrap_or_default();
     let about_cache = is_about_cache(failed.reason);
-    // A failure of MySQL is found before any cache is changed.
+    // A MySQL failure is detected before any cache is changed, so it loses no sessions.
     dragonfly.sessions = (about_cache && !failed.no_loss_found).then_some(Sessions::Lost);
     dragonfly.reason = about_cache.then_some(failed.reason);
     let announced = dragonfly.takeover.is_some();
@@ -268,7 +277,7 @@ fn without_cache(group: &Group, run: &PlannedFailover, failed: &CacheFailed, now
         (false, _) => OnSyncTimeout::Fail,
     };
     match (policy, &run.promotion) {
-        (OnSyncTimeout::Fail, _) => Verdict::Write(told(
+        (OnSyncTimeout::Fail, _) => Verdict::Write(report_not_moved(
             roll_back(group, &next, failed.reason, &failed.detail, now),
             run,
             failed,
@@ -277,7 +286,7 @@ fn without_cache(group: &Group, run: &PlannedFailover, failed: &CacheFailed, now
         (OnSyncTimeout::Proceed, Some(promotion)) => {
             let target_server_uuid = promotion.target_server_uuid;
             intend_promotion(&mut next, target_server_uuid, now);
-            Verdict::Write(told(Step::status(group, next), run, failed, announced))
+            Verdict::Write(report_not_moved(Step::status(group, next), run, failed, announced))
         }
         (OnSyncTimeout::Proceed, None) => inconsistent(group, run, "no pinned target before the promotion", now),
     }
@@ -297,15 +306,15 @@ fn is_about_cache(reason: Reason) -> bool {
     matches!(reason, Reason::DragonflySyncTimeout | Reason::DragonflyPromotionFailed)
 }
 
-/// The events and the sample of a cache that stays behind.
-fn told(step: Step, run: &PlannedFailover, failed: &CacheFailed, announced: bool) -> Step {
+/// Adds the Events and the metric for a cache that did not move.
+fn report_not_moved(step: Step, run: &PlannedFailover, failed: &CacheFailed, announced: bool) -> Step {
     let (reason, result) = match (announced, failed.reason) {
         (true, _) => (EventReason::DragonflyPromotionFailed, CachePromotionResult::Failed),
         (false, Reason::DragonflySyncTimeout) => (EventReason::DragonflySyncTimedOut, CachePromotionResult::Skipped),
         (false, _) => (EventReason::DragonflyPromotionFailed, CachePromotionResult::Skipped),
     };
     let message = format!(
-        "the cache of \"{}\" did not take over: {}",
+        "the cache at \"{}\" did not take over: {}",
         run.target_site, failed.detail
     );
     let step = if failed.deferred {

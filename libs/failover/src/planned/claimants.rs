@@ -1,13 +1,13 @@
-//! Other actors at the sites, as a planned failover meets them: which it waits for, and which refuse its admission.
+//! Decides whether a planned failover waits for another claim holder or is rejected because of it.
 
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{Group, Reason, SiteName, WaitReason};
 
 use super::refusal::Refusal;
-use crate::claim::{self, Claim};
-use crate::reclone;
+use crate::ownership::claim::{self, Claim};
+use crate::repair::reclone;
 
-/// Another actor that owns the sites. A planned run itself is no other actor: it is live or ended, and judged elsewhere.
+/// Returns the refusal caused by another actor that owns the sites. Planned runs are handled by the caller.
 pub(super) fn other_claimant(group: &Group, target: &SiteName) -> Option<Refusal> {
     match claim::holder(group) {
         Claim::Other { kind, holder } => Some(refusal(group, kind, &holder, target)),
@@ -15,24 +15,25 @@ pub(super) fn other_claimant(group: &Group, target: &SiteName) -> Option<Refusal
             reason: Reason::ManualRecoveryPending,
             detail: claim::described(run_id),
         }),
-        Claim::Free | Claim::Planned { .. } => recloning(group),
+        Claim::Free | Claim::Planned { .. } => reclone_wait(group),
     }
 }
 
-/// A server that is given other data ends and starts again at a moment of its own, which no run is to meet: each asks every site.
-fn recloning(group: &Group) -> Option<Refusal> {
+/// Makes the run wait for a reclone. The recloned server restarts at an unpredictable time, and a run probes every
+/// site.
+fn reclone_wait(group: &Group) -> Option<Refusal> {
     let reclone = reclone::live(group)?;
     Some(Refusal::Wait {
         reason: WaitReason::RecoveryInFlight,
         detail: format!(
-            "site \"{}\" is being recloned since {}",
+            "site \"{}\" is being recloned (started {})",
             reclone.site, reclone.start_time
         ),
     })
 }
 
-/// Why the deployment admission reservation is refused: an ordered update or an in-place restore owns the sites, which
-/// deployments and planned failovers alike give way to (PF-ADM-09).
+/// Returns why the deployment admission reservation is refused: an ordered update or an in-place restore owns the
+/// sites. Both deployments and planned failovers yield to those (PF-ADM-09).
 pub(super) fn reservation(group: &Group) -> Option<(WaitReason, String)> {
     let Claim::Other { kind, holder } = claim::holder(group) else {
         return None;
@@ -49,13 +50,13 @@ pub(super) fn reservation(group: &Group) -> Option<(WaitReason, String)> {
 }
 
 fn refusal(group: &Group, kind: ClaimKind, holder: &str, target: &SiteName) -> Refusal {
-    // A rotation that names no site is being admitted and may yet turn out to be another site's. One that names the
-    // target is under way, and its key is not the one that the target would need as primary.
+    // A rotation without a site is still being admitted and may turn out to be for another site. A rotation of the
+    // target is in progress, and its key is not the one that the target would need as primary.
     let site = group.status.claim.as_ref().and_then(|claim| claim.site.as_ref());
     if kind == ClaimKind::KeyringRotation && site == Some(target) {
         return Refusal::Reject {
             reason: Reason::KeyringRotation,
-            detail: format!("site \"{target}\" is in a keyring rotation by {holder}"),
+            detail: format!("{holder} is rotating the keyring of site \"{target}\""),
         };
     }
     Refusal::Wait {

@@ -1,20 +1,21 @@
-//! `Deferred`: the request stands, owns nothing, and is tried again by itself.
+//! `Deferred`: the request is kept, holds no claim, and is retried automatically.
 //!
 //! ```text
-//! retryTime reached, or the hold was lifted:   a hold stands ─► DeploymentHold    a cooldown ─► CooldownActive
-//!                          an update or a restore at the sites ─► waits on        else ─► Admitting, two fresh minutes
+//! At retryTime, or when the hold is lifted:   a hold is active ─► DeploymentHold    a cooldown ─► CooldownActive
+//!           an update or a restore is running ─► keep waiting        else ─► Admitting, new 2-minute deadline
 //! ```
 
 use bloodraven_types::annotation::{self, PlannedFailoverRequest};
+use bloodraven_types::enums::{DeferReason, OnCooldown};
 use bloodraven_types::record::{Admission, PlannedFailover};
-use bloodraven_types::words::{DeferReason, OnCooldown};
 use bloodraven_types::{EventReason, Group, Phase, Reason, Timestamp, WaitReason, bounds};
 
 use super::refusal::Refusal;
 use super::settlement::{Settlement, settlement};
 use super::{acceptance, claimants, ending};
+use crate::checks::waits;
+use crate::ownership::hold;
 use crate::step::{Effect, Input, Step, Verdict};
-use crate::{hold, waits};
 
 /// Why a request is deferred, and until when.
 pub(super) struct Deferral {
@@ -40,7 +41,7 @@ impl Deferral {
         }
     }
 
-    /// Puts the run into Deferred and tells it.
+    /// Moves the run to `Deferred` and emits the Event.
     pub(super) fn step(self, group: &Group, run: PlannedFailover) -> Step {
         let reason = self.reason;
         let run = self.record(run);
@@ -62,7 +63,7 @@ impl Deferral {
     }
 }
 
-/// Time has passed, or the object has changed.
+/// Handles a tick: cancels the run if its annotation is gone, or retries it if it is due.
 pub(super) fn deferred(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
     if group.annotation(annotation::PLANNED_FAILOVER).is_none() {
         cancelled(group, run, now)
@@ -73,7 +74,8 @@ pub(super) fn deferred(group: &Group, run: &PlannedFailover, now: Timestamp) -> 
     }
 }
 
-/// The standing annotation was told again: a request that waits for a deployment is tried as soon as the hold is lifted.
+/// Handles a repeated request notification, so that a run deferred by a deployment resumes as soon as the hold is
+/// lifted.
 pub(super) fn reminded(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
     if run.admission.defer_reason == Some(DeferReason::DeploymentHold) {
         attempt(group, run, now)
@@ -82,7 +84,8 @@ pub(super) fn reminded(group: &Group, run: &PlannedFailover, now: Timestamp) -> 
     }
 }
 
-/// A failover in flight moves the run on too: what it waits for then is that failover's end (PF-ADM-10).
+/// Whether to retry the run now. A failover in progress also triggers a retry, after which the run waits for that
+/// failover to complete (PF-ADM-10).
 pub(super) fn is_due(group: &Group, run: &PlannedFailover, now: Timestamp) -> bool {
     run.admission.retry_time.is_none_or(|retry| now >= retry) || is_unsettled(group, run, now)
 }
@@ -93,7 +96,7 @@ fn is_unsettled(group: &Group, run: &PlannedFailover, now: Timestamp) -> bool {
 
 fn attempt(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
     if let Some(deferral) = Deferral::of_holds(group) {
-        return defer_on(group, run, deferral);
+        return extend_deferral(group, run, deferral);
     }
     if is_unsettled(group, run, now) {
         return resume(group, run, now);
@@ -103,16 +106,16 @@ fn attempt(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
     }
     match acceptance::cooldown(group, now) {
         Err(Refusal::Cooldown { until }) if group.spec.planned_failover.on_cooldown == OnCooldown::Defer => {
-            defer_on(group, run, Deferral::of_cooldown(group, until, now))
+            extend_deferral(group, run, Deferral::of_cooldown(group, until, now))
         }
-        // Every other refusal is the validation's to give, in Admitting.
+        // All other refusals are left to the validation in `Admitting`.
         Ok(()) | Err(_) => resume(group, run, now),
     }
 }
 
-/// The deferral goes on. Another reason is told; the same one with another end, as after a renewal, is only recorded
-/// (PF-ADM-07, PF-ADM-08).
-fn defer_on(group: &Group, run: &PlannedFailover, deferral: Deferral) -> Verdict {
+/// Extends the deferral. A new reason emits an Event. A new retry time for the same reason, such as after a hold
+/// renewal, is only recorded (PF-ADM-07, PF-ADM-08).
+fn extend_deferral(group: &Group, run: &PlannedFailover, deferral: Deferral) -> Verdict {
     if run.admission.defer_reason != Some(deferral.reason) {
         return Verdict::Write(deferral.step(group, run.clone()));
     }
@@ -124,9 +127,9 @@ fn defer_on(group: &Group, run: &PlannedFailover, deferral: Deferral) -> Verdict
     }
 }
 
-/// The deployment admission reservation is refused: the run stays deferred and says what it waits for (PF-ADM-09).
+/// Keeps the run deferred and records a wait reason while the deployment admission reservation is refused (PF-ADM-09).
 fn wait(group: &Group, run: &PlannedFailover, reason: WaitReason, detail: &str) -> Verdict {
-    if !waits::is_news_to(&run.admission, reason, detail) {
+    if waits::is_recorded(&run.admission, reason, detail) {
         return Verdict::nothing();
     }
     let mut run = run.clone();
@@ -145,7 +148,7 @@ pub(super) fn cancelled(group: &Group, run: &PlannedFailover, now: Timestamp) ->
     Verdict::Write(ending::not_started(group, run.clone(), Reason::Canceled, detail, now))
 }
 
-/// The deferral is over: the run takes whatever the annotation says now, with a fresh deadline (PF-REQ-07, PF-SET-02).
+/// Resumes a deferred run with the annotation's current value and a new deadline (PF-REQ-07, PF-SET-02).
 fn resume(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
     let Some(value) = group.annotation(annotation::PLANNED_FAILOVER) else {
         return Verdict::nothing();

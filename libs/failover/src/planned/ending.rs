@@ -1,4 +1,4 @@
-//! The ends: one function that writes a terminal record, and the small ones that call it.
+//! Terminal states: [`end`] writes the terminal record, and the other functions prepare it for each outcome.
 
 use bloodraven_types::annotation::{self, PlannedFailoverRequest};
 use bloodraven_types::group::{
@@ -8,24 +8,27 @@ use bloodraven_types::record::{PlannedFailover, Rollback, RunResult};
 use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, SiteName, StepState, Timestamp, Warning};
 
 use super::promoting;
+use crate::ownership::claim;
+use crate::planned::follow_up;
+use crate::status::history;
 use crate::step::{Effect, Input, Step, Verdict, Write};
-use crate::{claim, healing, history};
 
-/// The advice that goes with a fence that is not the run's to clear.
+/// Recovery instructions for a fence that the run must not clear.
 pub(super) const MANUAL_ADVICE: &str = "check which site is writable; if none is, unfence the site with the most complete \
      GTID set by hand (confirm no other site is writable first); re-annotate only once a site is writable";
 
-/// How a run is to end.
+/// The result to record for a run.
 pub(super) struct End {
     pub(super) outcome: Outcome,
     pub(super) reason: Option<Reason>,
     pub(super) warnings: Vec<Warning>,
     pub(super) message: String,
-    /// For a hold: what the failing step classified.
+    /// For an automation hold: the sites that the failing step found writable or unreadable.
     pub(super) ambiguous_sites: Vec<SiteName>,
 }
 
-/// The terminal record, with the claim released or turned into a hold, and what the end names, in the same write.
+/// Builds the terminal write. The same write releases the claim or converts it to an automation hold, and records any
+/// unconfirmed promotion or unattributed fence.
 pub(super) fn end(group: &Group, mut run: PlannedFailover, end: End, now: Timestamp) -> Step {
     let held_claim = run.phase.needs_claim() && !claim::is_released(group, run.run_id);
     let started = run.clone();
@@ -41,7 +44,7 @@ pub(super) fn end(group: &Group, mut run: PlannedFailover, end: End, now: Timest
         completion_time: now,
         warnings: warnings(&run, end.outcome, end.warnings),
     };
-    let naming = healing::naming(&run, &result);
+    let naming = follow_up::naming(&run, &result);
     run.result = Some(result);
     let mut step = Step::status(group, run.clone());
     let held = end.outcome == Outcome::ManualRecoveryRequired;
@@ -55,25 +58,25 @@ pub(super) fn end(group: &Group, mut run: PlannedFailover, end: End, now: Timest
                 ..ClaimStatus::default()
             };
         }
-        status.unconfirmed_promotion = naming.or_else(|| healing::unconfirmed_target(group));
+        status.unconfirmed_promotion = naming.or_else(|| follow_up::unconfirmed_target(group));
         let after = Group {
             status: (**status).clone(),
             ..group.clone()
         };
-        status.unattributed_fence = healing::unattributed_fence(&after);
-        step.effects.extend(healing::logs(&after));
+        status.unattributed_fence = follow_up::unattributed_fence(&after);
+        step.effects.extend(follow_up::logs(&after));
     }
     step.effects
-        .extend(told(&started, end.outcome, end.reason, &end.message, now));
+        .extend(end_effects(&started, end.outcome, end.reason, &end.message, now));
     if held_claim && !held {
         step = step.effect(Effect::Released { why: "terminalRecord" });
     }
-    // The run's own annotations go once the end is durable.
+    // The tick removes the run's annotations once the terminal record is durable.
     step.then(Input::Tick)
 }
 
-/// What is told of an end: its Events and its count.
-pub(super) fn told(
+/// Returns the Events and the metric sample for a run that has ended.
+pub(super) fn end_effects(
     run: &PlannedFailover,
     outcome: Outcome,
     reason: Option<Reason>,
@@ -93,12 +96,12 @@ pub(super) fn told(
     effects
 }
 
-/// The claim is released only by the run that owns it: another actor may have it by now (PF-CLM-01).
+/// Whether this run owns the claim. Only the owner may release it, and another actor may hold it by now (PF-CLM-01).
 fn is_own(claim: &ClaimStatus, run_id: &str) -> bool {
     claim.kind == Some(ClaimKind::PlannedFailover) && claim.holder.as_deref() == Some(run_id)
 }
 
-/// What the record has gathered on the way and what the end itself adds, in the order of `k8s/reference.md`.
+/// Merges the warnings on the record with those of the final step, in the order of `k8s/reference.md`.
 pub(super) fn warnings(run: &PlannedFailover, outcome: Outcome, of_end: Vec<Warning>) -> Vec<Warning> {
     let mut warnings = of_end;
     warnings.extend(run.fence.iter().flat_map(|fence| &fence.warnings));
@@ -109,7 +112,7 @@ pub(super) fn warnings(run: &PlannedFailover, outcome: Outcome, of_end: Vec<Warn
         .and_then(|dragonfly| dragonfly.takeover.as_ref())
         .is_some_and(|takeover| takeover.state == StepState::Succeeded);
     if cache_moved && outcome != Outcome::Succeeded {
-        // The cache leads on the target while MySQL did not get there (PF-DFY-09).
+        // The target's cache became the master, but the MySQL primary did not move (PF-DFY-09).
         warnings.push(Warning::DragonflySessionsLost);
     }
     warnings.sort_unstable();
@@ -117,7 +120,7 @@ pub(super) fn warnings(run: &PlannedFailover, outcome: Outcome, of_end: Vec<Warn
     warnings
 }
 
-/// `NotStarted`: nothing was sent to any site, and the annotation goes.
+/// Ends the run as `NotStarted` (nothing was sent to any site) and removes its request annotation.
 pub(super) fn not_started(group: &Group, run: PlannedFailover, reason: Reason, detail: &str, now: Timestamp) -> Step {
     let message = format!(
         "planned failover to \"{}\" not started ({reason}): {detail}",
@@ -136,7 +139,7 @@ pub(super) fn not_started(group: &Group, run: PlannedFailover, reason: Reason, d
         },
         now,
     );
-    // The request that was judged goes with its end; one written meanwhile names something else or another version (PF-REQ-08).
+    // Only the evaluated request is removed. A newer one has a different value or resource version (PF-REQ-08).
     if let Some(value) = own_request(group, &judged) {
         step.then = Some(Input::RemoveRequest {
             value: value.to_owned(),
@@ -157,12 +160,12 @@ pub(super) fn is_own_copy(run: &PlannedFailover, request: &PlannedFailoverReques
     let same_wait = request
         .max_lag_wait
         .is_none_or(|wait| wait == run.settings.max_lag_wait);
-    let same_patience = !request.end_blockers || run.settings.end_blockers;
-    request.target == run.target_site && same_wait && same_patience
+    let same_end_blockers = !request.end_blockers || run.settings.end_blockers;
+    request.target == run.target_site && same_wait && same_end_blockers
 }
 
-/// What is known of a source that is left fenced without another look (PF-HEA-01).
-pub(super) fn left_behind(group: &Group, run: &PlannedFailover) -> Vec<Warning> {
+/// Returns the warnings for a source that is left fenced, based on the record alone (PF-HEA-01).
+pub(super) fn left_fenced_warnings(group: &Group, run: &PlannedFailover) -> Vec<Warning> {
     let mut warnings = Vec::new();
     if run.fence.is_some() && !attributable(group, run) {
         warnings.push(Warning::FenceNotAttributable);
@@ -194,7 +197,7 @@ pub(super) fn summary(message: &str, outcome: Outcome, reason: Option<Reason>) -
     }
 }
 
-/// Success: the terminal record together with `status.lastFailover`, which never moves to an older time (PF-PUB-03).
+/// Ends the run as `Succeeded` and updates `status.lastFailover`, which never moves to an older time (PF-PUB-03).
 pub(super) fn succeeded(group: &Group, run: &PlannedFailover, now: Timestamp) -> Step {
     let labels = run
         .message
@@ -210,7 +213,7 @@ pub(super) fn succeeded(group: &Group, run: &PlannedFailover, now: Timestamp) ->
     succeeded_as(group, run, end, now)
 }
 
-/// The same, with the message and the warnings of this end.
+/// Like [`succeeded`], with the given message and warnings.
 pub(super) fn succeeded_as(group: &Group, run: &PlannedFailover, mut ending: End, now: Timestamp) -> Step {
     let warnings = warnings(run, Outcome::Succeeded, ending.warnings.clone());
     if !warnings.is_empty() {
@@ -243,11 +246,11 @@ pub(super) fn succeeded_as(group: &Group, run: &PlannedFailover, mut ending: End
     step
 }
 
-/// The rollback begins with its reason on the record (PF-RBK-01).
+/// Starts the rollback and records its reason (PF-RBK-01).
 pub(super) fn roll_back(group: &Group, run: &PlannedFailover, reason: Reason, detail: &str, now: Timestamp) -> Step {
     let mut next = run.clone();
     if next.phase != Phase::Promoting {
-        // Nothing can have been written to the target before the promoting phase; its pinned identity is not an intent.
+        // Nothing is written to the target before `Promoting`. Until then `promotion` only pins the target's identity.
         next.promotion = None;
     }
     next.phase = Phase::RollingBack;
@@ -262,7 +265,8 @@ pub(super) fn roll_back(group: &Group, run: &PlannedFailover, reason: Reason, de
     Step::status(group, next).event(EventReason::PlannedFailoverRollbackStarted, message)
 }
 
-/// Whether a fence found on the source is the run's to clear: authority holds, and had not moved before the fence was proven.
+/// Whether the run may clear a fence on the source: its authority is intact, and had not changed before the fence was
+/// verified.
 pub(super) fn attributable(group: &Group, run: &PlannedFailover) -> bool {
     let applied = run
         .fence
@@ -275,8 +279,8 @@ pub(super) fn attributable(group: &Group, run: &PlannedFailover) -> bool {
     history::authority_holds(group, run) && (applied || !moved)
 }
 
-/// The outcome of a run that ends without another look at any server.
-pub(super) fn unlooked(run: &PlannedFailover) -> Outcome {
+/// Returns the outcome of a run that ends without probing any server again.
+pub(super) fn outcome_without_probe(run: &PlannedFailover) -> Outcome {
     if may_have_written(run) {
         Outcome::PromotedUnconfirmed
     } else {
@@ -284,8 +288,9 @@ pub(super) fn unlooked(run: &PlannedFailover) -> Outcome {
     }
 }
 
-/// Whether the target may have been written to: from the promotion's intent until a rollback has looked at it. The promoter tells that it
-/// wrote nothing, but another attempt of its may have begun before that was heard.
+/// Whether the target may have been written to. This is true from the promotion intent until a rollback has checked the
+/// target. Even if the promoter reports that it wrote nothing, it may have started another attempt before that report
+/// was processed.
 pub(super) fn may_have_written(run: &PlannedFailover) -> bool {
     let looked_at = run.rollback.as_ref().is_some_and(|rollback| rollback.target.is_some());
     match run.phase {
@@ -304,19 +309,20 @@ pub(super) fn may_have_written(run: &PlannedFailover) -> bool {
     }
 }
 
-/// The record contradicts itself. That is our fault, never the group's: it goes back if it can, and says so.
+/// Ends a run whose record is inconsistent with `InternalError`. This indicates a bug in Bloodraven, not a problem with
+/// the group.
 pub(super) fn inconsistent(group: &Group, run: &PlannedFailover, what: &str, now: Timestamp) -> Verdict {
     let ending = End {
-        outcome: unlooked(run),
+        outcome: outcome_without_probe(run),
         reason: Some(Reason::InternalError),
         warnings: Vec::new(),
-        message: format!("the run's record contradicts itself: {what}; {}", MANUAL_ADVICE),
+        message: format!("the run's record is inconsistent: {what}; {}", MANUAL_ADVICE),
         ambiguous_sites: Vec::new(),
     };
     Verdict::Write(end(group, run.clone(), ending, now))
 }
 
-/// Writes a hold into a terminal status: the record and the condition that summarises it (PF-HLD-01).
+/// Adds an automation hold and its summary condition to a terminal status (PF-HLD-01).
 fn put_hold(group: &Group, status: &mut GroupStatus, run: &PlannedFailover, classified: &[SiteName], now: Timestamp) {
     let reason = run
         .result

@@ -1,4 +1,4 @@
-//! `Fencing`, `Draining` and `WaitingForLag`: from the fence's intent until the target holds the fenced set.
+//! `Fencing`, `Draining` and `WaitingForLag`: from the fence intent until the target has applied the fenced set.
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::command::{AwaitCatchUp, Command, DrainSource, FenceSource};
@@ -60,12 +60,12 @@ pub(super) fn commands(run: &PlannedFailover) -> Vec<Command> {
     }
 }
 
-pub(super) fn fencing(group: &Group, run: &PlannedFailover, told: Option<FenceFact>, now: Timestamp) -> Verdict {
+pub(super) fn fencing(group: &Group, run: &PlannedFailover, reported: Option<FenceFact>, now: Timestamp) -> Verdict {
     let Some(fence) = &run.fence else {
         return inconsistent(group, run, "no fence intent in Fencing", now);
     };
-    match told {
-        Some(FenceFact::Fenced(fenced)) => fenced_now(group, run, fence, fenced, now),
+    match reported {
+        Some(FenceFact::Fenced(fenced)) => handle_fenced(group, run, fence, fenced, now),
         Some(FenceFact::Failed(failed)) => Verdict::Write(roll_back(group, run, failed.reason, &failed.detail, now)),
         None => {
             let deadline = fence
@@ -74,17 +74,17 @@ pub(super) fn fencing(group: &Group, run: &PlannedFailover, told: Option<FenceFa
             if now < deadline {
                 return Verdict::nothing();
             }
-            let detail = format!("the fence was not proven within {:?}", deadlines::FENCE);
+            let detail = format!("the fence was not verified within {:?}", deadlines::FENCE);
             Verdict::Write(roll_back(group, run, Reason::FenceFailed, &detail, now))
         }
     }
 }
 
-/// The fence is proven: its set is on the record before anything rests on it (PF-FEN-04).
-fn fenced_now(group: &Group, run: &PlannedFailover, fence: &Fence, fenced: Fenced, now: Timestamp) -> Verdict {
+/// Records the verified fence. The fenced set must be durable before any later step relies on it (PF-FEN-04).
+fn handle_fenced(group: &Group, run: &PlannedFailover, fence: &Fence, fenced: Fenced, now: Timestamp) -> Verdict {
     if fenced.source_server_uuid != fence.source_server_uuid {
         let detail = format!(
-            "the fence was intended for server {} and reported by server {}",
+            "the fence was intended for server {} but reported by server {}",
             fence.source_server_uuid, fenced.source_server_uuid
         );
         return Verdict::Write(roll_back(group, run, Reason::AuthorityChanged, &detail, now));
@@ -108,7 +108,7 @@ fn fenced_now(group: &Group, run: &PlannedFailover, fence: &Fence, fenced: Fence
         ..fence.clone()
     });
     if let Err(error) = parsed {
-        // Nothing can be compared with such a set, so nothing may be promoted on it (PF-LAG-02).
+        // An unparseable set cannot be compared with the target's, so promotion is unsafe (PF-LAG-02).
         let detail = format!("the fenced set cannot be parsed: {error}");
         return Verdict::Write(roll_back(group, &next, Reason::InvalidGTID, &detail, now));
     }
@@ -125,21 +125,24 @@ fn fenced_now(group: &Group, run: &PlannedFailover, fence: &Fence, fenced: Fence
     next.message = format!("draining \"{source}\"");
     let mut message = format!("\"{source}\" is fenced; draining its application sessions");
     if !ended.is_empty() {
-        // The owner of a session that was ended looks for it here (X-FEN-01).
-        message.push_str(&format!("; ended for holding the fence up: {}", named(&ended)));
+        // The Event is where the owner of a killed session can find out what happened (X-FEN-01).
+        message.push_str(&format!(
+            "; sessions killed for blocking the fence: {}",
+            list_sessions(&ended)
+        ));
     }
     Verdict::Write(Step::status(group, next).event(EventReason::PlannedFailoverDrainStarted, message))
 }
 
-pub(super) fn draining(group: &Group, run: &PlannedFailover, told: Option<DrainFact>, now: Timestamp) -> Verdict {
+pub(super) fn draining(group: &Group, run: &PlannedFailover, reported: Option<DrainFact>, now: Timestamp) -> Verdict {
     let Some(drain) = &run.drain else {
         return inconsistent(group, run, "no drain in Draining", now);
     };
-    match told {
-        Some(DrainFact::Drained(drained)) => Verdict::Write(drained_now(group, run, drain, &drained, now)),
+    match reported {
+        Some(DrainFact::Drained(drained)) => Verdict::Write(complete_drain(group, run, drain, &drained, now)),
         Some(DrainFact::Failed(failed)) => Verdict::Write(roll_back(group, run, failed.reason, &failed.detail, now)),
         None => {
-            // The fencer waits for a source that has just fallen silent until its loss window is over.
+            // If the source has just become unresponsive, the fencer waits for it until the loss window expires.
             let limit = run.settings.drain_timeout.get() + deadlines::LOSS_WINDOW + deadlines::RECORD_WRITER_GRACE;
             if now < drain.start_time.after(limit) {
                 return Verdict::nothing();
@@ -147,16 +150,16 @@ pub(super) fn draining(group: &Group, run: &PlannedFailover, told: Option<DrainF
             let unknown = Drained {
                 remaining_connections: None,
                 killed: 0,
-                error: Some("no answer from the fencer".to_owned()),
+                error: Some("no response from the fencer".to_owned()),
                 protected_sessions: Vec::new(),
             };
-            Verdict::Write(drained_now(group, run, drain, &unknown, now))
+            Verdict::Write(complete_drain(group, run, drain, &unknown, now))
         }
     }
 }
 
-/// The drain is over either way: survivors cannot write (PF-DRN-01, PF-DRN-02).
-fn drained_now(group: &Group, run: &PlannedFailover, drain: &Drain, drained: &Drained, now: Timestamp) -> Step {
+/// Completes the drain even if sessions remain, because they cannot write to a fenced source (PF-DRN-01, PF-DRN-02).
+fn complete_drain(group: &Group, run: &PlannedFailover, drain: &Drain, drained: &Drained, now: Timestamp) -> Step {
     let source = run
         .source_site
         .clone()
@@ -180,23 +183,23 @@ fn drained_now(group: &Group, run: &PlannedFailover, drain: &Drain, drained: &Dr
         (_, Some(left)) if left > 0 => format!(
             "waiting for \"{}\" to apply the fenced set; {left} connections remain on \"{source}\" and cannot write{}",
             run.target_site,
-            protected(drained)
+            describe_protected_sessions(drained)
         ),
         (Some(_) | None, Some(_) | None) => format!("waiting for \"{}\" to apply the fenced set", run.target_site),
     };
     Step::status(group, next)
 }
 
-/// The sessions that are left because the controllers' account may not end them, by name.
-fn protected(drained: &Drained) -> String {
+/// Lists the sessions that remain because the controller account is not allowed to kill them.
+fn describe_protected_sessions(drained: &Drained) -> String {
     if drained.protected_sessions.is_empty() {
         return String::new();
     }
-    let sessions = named(&drained.protected_sessions);
-    format!("; the controllers' account may not end {sessions}")
+    let sessions = list_sessions(&drained.protected_sessions);
+    format!("; the controller account is not allowed to kill {sessions}")
 }
 
-fn named(sessions: &[NamedSession]) -> String {
+fn list_sessions(sessions: &[NamedSession]) -> String {
     let names: Vec<String> = sessions.iter().map(ToString::to_string).collect();
     names.join(", ")
 }
@@ -204,14 +207,14 @@ fn named(sessions: &[NamedSession]) -> String {
 pub(super) fn waiting_for_lag(
     group: &Group,
     run: &PlannedFailover,
-    told: Option<CatchUpFact>,
+    reported: Option<CatchUpFact>,
     now: Timestamp,
 ) -> Verdict {
     let Some(wait) = &run.lag_wait else {
         return inconsistent(group, run, "no lag wait in WaitingForLag", now);
     };
-    match told {
-        Some(CatchUpFact::CaughtUp(caught_up)) => caught_up_now(group, run, wait, &caught_up, now),
+    match reported {
+        Some(CatchUpFact::CaughtUp(caught_up)) => handle_caught_up(group, run, wait, &caught_up, now),
         Some(CatchUpFact::Lagging) => Verdict::nothing(),
         Some(CatchUpFact::Failed(failed)) => Verdict::Write(roll_back(group, run, failed.reason, &failed.detail, now)),
         None => {
@@ -228,7 +231,7 @@ pub(super) fn waiting_for_lag(
     }
 }
 
-fn caught_up_now(
+fn handle_caught_up(
     group: &Group,
     run: &PlannedFailover,
     wait: &LagWait,
@@ -240,7 +243,7 @@ fn caught_up_now(
         .as_ref()
         .and_then(|fence| fence.gtid_set.as_deref())
         .unwrap_or_default();
-    // The watcher has compared the sets; comparing them again here keeps the decision on the record's own side.
+    // The lag watcher has already compared the sets. Comparing them again bases the decision on the record itself.
     let (Ok(fenced), Ok(executed)) = (fenced.parse::<GtidSet>(), caught_up.gtid_executed.parse::<GtidSet>()) else {
         let detail = "the fenced set or the target's set cannot be parsed";
         return Verdict::Write(roll_back(group, run, Reason::InvalidGTID, detail, now));
@@ -272,9 +275,9 @@ fn caught_up_now(
     } else {
         intend_promotion(&mut next, caught_up.target_server_uuid, now);
     }
-    // The cache phases promote later; the server's identity is pinned now.
+    // With a cache, the promotion comes after the cache phases, but the target's identity is pinned now.
     if next.phase != Phase::Promoting {
-        next.promotion = Some(intended(&next, caught_up.target_server_uuid, now));
+        next.promotion = Some(promotion_intent(&next, caught_up.target_server_uuid, now));
     }
     let message = format!("\"{}\" applied the fenced set", run.target_site);
     let skipped = super::cache::skip(group, &mut next);
@@ -283,14 +286,14 @@ fn caught_up_now(
     Verdict::Write(step)
 }
 
-/// Moves the record to `Promoting` with the intent in it (PF-PRO-01).
+/// Moves the run to `Promoting` and records the promotion intent (PF-PRO-01).
 pub(super) fn intend_promotion(run: &mut PlannedFailover, target_server_uuid: ServerUuid, now: Timestamp) {
-    run.promotion = Some(intended(run, target_server_uuid, now));
+    run.promotion = Some(promotion_intent(run, target_server_uuid, now));
     run.phase = Phase::Promoting;
     run.message = format!("promoting \"{}\"", run.target_site);
 }
 
-fn intended(run: &PlannedFailover, target_server_uuid: ServerUuid, now: Timestamp) -> Promotion {
+fn promotion_intent(run: &PlannedFailover, target_server_uuid: ServerUuid, now: Timestamp) -> Promotion {
     Promotion {
         state: StepState::Intended,
         intent_time: now,

@@ -1,4 +1,5 @@
-//! A `plannedFailover` block that is no record of ours: refused, never resumed, and no server is touched for it (PF-DUR-10).
+//! Handles a `plannedFailover` block written by an older operator. Such a run is refused, never resumed, and causes no
+//! access to any server (PF-DUR-10).
 
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, RunId, SiteName, Timestamp};
@@ -7,13 +8,13 @@ use super::acceptance;
 use super::ending::{self, End, MANUAL_ADVICE};
 use crate::step::{Effect, Input, Step};
 
-/// Whether such a block is of a run that may still be under way. One that has ended, whichever version wrote it, keeps no run from
-/// beginning, and the next one replaces it.
+/// Whether a legacy block describes a run that may still be in progress. A completed block, from any version, does not
+/// prevent a new run and is replaced by it.
 pub fn is_live(group: &Group) -> bool {
     outcome(group).is_some()
 }
 
-/// The end of the block, unless it had ended before or there is none.
+/// Returns the step that ends a legacy run, or `None` if there is no such run or it has already ended.
 pub(super) fn refused(group: &Group, now: Timestamp) -> Option<Step> {
     let block = group.status.legacy_run.as_ref()?;
     let text = |key: &str| block.get(key).and_then(|value| value.as_str());
@@ -52,16 +53,16 @@ pub(super) fn refused(group: &Group, now: Timestamp) -> Option<Step> {
         message,
     };
     step.effects.insert(0, event);
-    // A deferred request is kept: it runs again as a new, strict one. Any other request that never began goes with its end.
+    // A deferred request is kept and runs again as a new, strict request. Any other unstarted request is removed.
     if let Some(value) = copy.filter(|_| outcome == Outcome::NotStarted && phase != Phase::Deferred.as_str()) {
         step.then = Some(Input::RemoveRequest { value });
     }
     Some(step)
 }
 
-/// What the group was left in, by the phase that the block was left in; none for a block that had ended, in a phase or with a result.
+/// Derives the outcome from the legacy block's phase. Returns `None` if the block has a terminal phase or a result.
 ///
-/// An unknown phase is taken for the worst one: the target may be writable.
+/// An unknown phase is treated as the worst case: the target may be writable.
 fn outcome(group: &Group) -> Option<Outcome> {
     let block = group.status.legacy_run.as_ref()?;
     if block.get("result").is_some_and(|result| !result.is_null()) {

@@ -1,4 +1,4 @@
-//! The terminal marker from both ends: written when the status cannot be, and turned into the record once it can
+//! The terminal marker: written when status writes fail, and converted to the terminal record once they succeed again
 //! (PF-DUR-04, PF-DUR-06, PF-DUR-07).
 
 use std::collections::BTreeMap;
@@ -9,34 +9,35 @@ use bloodraven_types::{EndedRun, EventReason, Group, Outcome, StepState, Termina
 
 use super::ending::{self, End};
 use super::stage::{PromotionStage, promotion_stage};
+use crate::ownership::claim;
+use crate::planned::follow_up;
 use crate::step::{Effect, LogLine, Step, Write};
-use crate::{claim, healing};
 
-/// The end of a run whose record could not be written, as the object's annotations tell it.
+/// Reads the result of a run from the annotations, if its terminal record could not be written.
 pub fn ended(group: &Group, run: &PlannedFailover, now: Timestamp) -> Option<EndedRun> {
     if run.phase.is_terminal() {
         return None;
     }
     let full = EndedRun::of(group, run.run_id);
     match (TerminalMarker::ending(group, run.run_id), full) {
-        // The marker is what an administrator reads: what it says counts, whatever the other annotation says.
+        // Administrators read the marker, so the marker wins if the two annotations disagree.
         (Some(marker), Some(full)) if TerminalMarker::of_end(&full) == marker => Some(full),
         (Some(marker), _) => Some(EndedRun::of_marker(group, marker, now)),
         (None, full) => full,
     }
 }
 
-/// Whether the latest run has ended and its record is still to be written.
+/// Whether the latest run has ended but its terminal record has not been written yet.
 pub fn awaits_record(group: &Group) -> bool {
     group
         .run()
         .is_some_and(|run| !run.phase.is_terminal() && claim::has_ended(group, run))
 }
 
-/// The terminal record that the annotations stand for; none when they tell no end of this run.
+/// Builds the terminal record from the annotations. Returns `None` if they hold no result for this run.
 pub(crate) fn record(group: &Group, run: &PlannedFailover, now: Timestamp) -> Option<Step> {
     let ended = ended(group, run, now)?;
-    let told = EndedRun::of(group, run.run_id).is_some();
+    let is_reported = EndedRun::of(group, run.run_id).is_some();
     let mut run = run.clone();
     let RunResult {
         outcome,
@@ -58,14 +59,14 @@ pub(crate) fn record(group: &Group, run: &PlannedFailover, now: Timestamp) -> Op
     } else {
         ending::end(group, run, end, completion_time)
     };
-    if told {
-        // The status writer told the end and counted it when it wrote the marker.
+    if is_reported {
+        // The status writer already emitted the Events and metrics when it wrote the marker.
         step.effects.clear();
     }
     Some(step)
 }
 
-/// A run that ended well was confirmed before, though its record does not say so yet.
+/// Marks the promotion as confirmed. A successful run was confirmed even if its record does not show that yet.
 fn confirm(group: &Group, run: &mut PlannedFailover) {
     let at = match promotion_stage(group, run) {
         PromotionStage::Recorded { at } | PromotionStage::Released { at } => at,
@@ -77,7 +78,7 @@ fn confirm(group: &Group, run: &mut PlannedFailover) {
     }
 }
 
-/// One write of the annotations ends the run: the marker, the end in full beside it, and the request that never began.
+/// Ends the run with one annotation write, which sets the marker and the full result, and removes an unstarted request.
 pub(super) fn mark(group: &Group, run: &PlannedFailover, ended: &EndedRun, now: Timestamp) -> Step {
     let result = &ended.result;
     let mut changes: BTreeMap<String, Option<String>> = [
@@ -111,8 +112,14 @@ pub(super) fn mark(group: &Group, run: &PlannedFailover, ended: &EndedRun, now: 
             ),
         },
     ];
-    effects.extend(ending::told(run, result.outcome, result.reason, &ended.message, now));
-    effects.extend(healing::logs(&after));
+    effects.extend(ending::end_effects(
+        run,
+        result.outcome,
+        result.reason,
+        &ended.message,
+        now,
+    ));
+    effects.extend(follow_up::logs(&after));
     if held_claim && result.outcome != Outcome::ManualRecoveryRequired {
         effects.push(Effect::Released { why: "terminalMarker" });
     }

@@ -1,4 +1,5 @@
-//! The decisions of a planned failover: [`step`] takes every input, [`commands`] derives what is to be done from the record.
+//! The planned failover state machine: [`step`] applies an input, and [`commands`] derives the pending commands from
+//! the record.
 
 pub mod absence;
 mod acceptance;
@@ -9,6 +10,7 @@ mod claimants;
 mod deferral;
 mod ending;
 mod executing;
+pub mod follow_up;
 pub mod legacy;
 pub mod marked;
 pub mod prefetch;
@@ -23,23 +25,24 @@ pub mod stall;
 
 use bloodraven_types::annotation;
 use bloodraven_types::command::Command;
-use bloodraven_types::words::DeferReason;
+use bloodraven_types::enums::DeferReason;
 use bloodraven_types::{Group, Phase, PlannedFailover, TerminalMarker, Timestamp};
 
+use crate::ownership::{automation_hold, claim};
+use crate::status::summary::summarised;
 use crate::step::{Effect, Illegal, Input, Step, Verdict, Write, illegal};
-use crate::summary::summarised;
-use crate::{automation_hold, claim};
 
 pub use crate::step::{AdmissionFact, CacheFact, CatchUpFact, DrainFact, FenceFact, PromotionFact, RollbackFact};
 pub use preview::preview;
 pub use refusal::Refusal;
-pub use request::{left_fenced, looked_at, unknown_site, validate};
+pub use request::{left_fenced, unknown_site, validate, with_probed_state};
 pub use settlement::{Settlement, settlement};
 pub use stage::{PromotionStage, promotion_stage};
 
-/// What `input` makes of `group` at `now`.
+/// Applies `input` to `group` at `now`.
 ///
-/// The caller has checked that a fact is about this object's latest run and not of a later revision than the record.
+/// The caller must have checked that a fact refers to this object's latest run, and to a revision no later than the
+/// record's.
 ///
 /// # Errors
 /// [`Illegal`] for an input that does not belong to the record's phase.
@@ -59,7 +62,7 @@ pub fn step(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, Ille
     }
     let Some(run) = group.run() else {
         return if input == Input::Tick {
-            Ok(never_begun(group))
+            Ok(remove_orphaned_annotations(group))
         } else {
             Err(Illegal {
                 phase: None,
@@ -68,16 +71,16 @@ pub fn step(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, Ille
         };
     };
     if marked::awaits_record(group) {
-        return unwritten(group, run, &input, now);
+        return write_pending_record(group, run, &input, now);
     }
     if let Some(step) = authority::overruled(group, run, now) {
-        return Ok(summarised(group, measured(run, Verdict::Write(step), now), now));
+        return Ok(summarised(group, add_lag_sample(run, Verdict::Write(step), now), now));
     }
     let verdict = in_phase(group, run, input, now)?;
-    Ok(summarised(group, measured(run, verdict, now), now))
+    Ok(summarised(group, add_lag_sample(run, verdict, now), now))
 }
 
-/// What the run's phase makes of an input. Each phase hears the facts of its own step, and that time has passed.
+/// The transition table. Each phase accepts ticks and the facts of its own step.
 fn in_phase(group: &Group, run: &PlannedFailover, input: Input, now: Timestamp) -> Result<Verdict, Illegal> {
     Ok(match (input, run.phase) {
         (Input::Admission(fact), Phase::Admitting) => admitting::admitting(group, run, Some(fact), now),
@@ -97,12 +100,12 @@ fn in_phase(group: &Group, run: &PlannedFailover, input: Input, now: Timestamp) 
         (Input::Promotion(fact), Phase::Promoting) => promoting::promoting(group, run, Some(fact), now),
         (Input::Published(published), Phase::Promoting) => promoting::published(group, run, published, now),
         (Input::Tick, Phase::Promoting) => promoting::promoting(group, run, None, now),
-        // Only bookkeeping is left: the claim is free and nothing can change the outcome.
+        // Only bookkeeping remains: the claim is released and the outcome is final.
         (Input::Published(_) | Input::Tick, Phase::Publishing) => Verdict::Write(ending::succeeded(group, run, now)),
         (Input::Rollback(fact), Phase::RollingBack) => rollback::rolling_back(group, run, Some(fact), now),
         (Input::Tick, Phase::RollingBack) => rollback::rolling_back(group, run, None, now),
-        // After the end only the run's own annotations are left to be tidied.
-        (Input::Tick, Phase::Succeeded | Phase::Failed) => tidy(group),
+        // A completed run only needs its annotations cleaned up.
+        (Input::Tick, Phase::Succeeded | Phase::Failed) => clean_up_annotations(group),
         (
             input @ (Input::Requested { .. }
             | Input::RemoveRequest { .. }
@@ -120,8 +123,8 @@ fn in_phase(group: &Group, run: &PlannedFailover, input: Input, now: Timestamp) 
     })
 }
 
-/// Adds the lag wait's one sample to the write that ends the wait, whichever way it ends (PF-OBS-03).
-fn measured(run: &PlannedFailover, verdict: Verdict, now: Timestamp) -> Verdict {
+/// Adds the single lag wait sample to the write that leaves `WaitingForLag`, whatever the next phase is (PF-OBS-03).
+fn add_lag_sample(run: &PlannedFailover, verdict: Verdict, now: Timestamp) -> Verdict {
     let (Verdict::Write(step), Phase::WaitingForLag, Some(wait)) = (&verdict, run.phase, &run.lag_wait) else {
         return verdict;
     };
@@ -141,15 +144,15 @@ fn measured(run: &PlannedFailover, verdict: Verdict, now: Timestamp) -> Verdict 
     }))
 }
 
-/// Whether what `input` makes of the object depends on the deployment holds that stand: the status writer lists them first, after it has
-/// read the object (PF-ADM-03, PF-ADM-07).
+/// Whether processing `input` depends on the active deployment holds. If so, the status writer must list the holds
+/// first, after it has read the object (PF-ADM-03, PF-ADM-07).
 pub fn asks_for_holds(group: &Group, input: &Input, now: Timestamp) -> bool {
     let (requested, time_passed) = (matches!(input, Input::Requested { .. }), *input == Input::Tick);
     let Some(run) = claim::live_run(group) else {
         return requested;
     };
     match run.phase {
-        // A grant is the last look before the claim: from here on a hold that comes finds the run.
+        // A grant is the last check before the claim. Any hold created later sees the run.
         Phase::Admitting => {
             matches!(input, Input::Admission(AdmissionFact::Granted(_)))
                 || (time_passed && run.admission.validation_time.is_none())
@@ -169,15 +172,22 @@ pub fn asks_for_holds(group: &Group, input: &Input, now: Timestamp) -> bool {
     }
 }
 
-/// A run that its annotations have ended: nothing is heard of it any more, and only its record is left to write (PF-DUR-07).
-fn unwritten(group: &Group, run: &PlannedFailover, input: &Input, now: Timestamp) -> Result<Verdict, Illegal> {
+/// Handles a run that was ended by a terminal marker. All facts are rejected, and a tick writes the terminal record
+/// (PF-DUR-07).
+fn write_pending_record(
+    group: &Group,
+    run: &PlannedFailover,
+    input: &Input,
+    now: Timestamp,
+) -> Result<Verdict, Illegal> {
     match (input, marked::record(group, run, now)) {
         (Input::Tick, Some(step)) => Ok(Verdict::Write(step)),
         (_, Some(_) | None) => Err(illegal(run, input)),
     }
 }
 
-/// Whether the object needs looking at while it does not change: a live run, or what an ended one has left to be done.
+/// Whether the object needs periodic ticks even without changes: it has a live run, or a completed run has left work to
+/// do.
 pub fn needs_attention(group: &Group) -> bool {
     claim::live_run(group).is_some()
         || marked::awaits_record(group)
@@ -194,7 +204,7 @@ pub fn needs_attention(group: &Group) -> bool {
         || legacy::is_live(group)
 }
 
-/// The commands of the record as it stands: the same before and after a crash.
+/// Derives the pending commands from the record alone, so that they are the same before and after a crash.
 pub fn commands(group: &Group) -> Vec<Command> {
     let Some(run) = claim::live_run(group) else {
         return Vec::new();
@@ -213,16 +223,18 @@ pub fn commands(group: &Group) -> Vec<Command> {
     }
 }
 
-/// A group without a run, as one that was restored from a manifest, may name a waiting run: there is none.
-fn never_begun(group: &Group) -> Verdict {
+/// Removes annotations that refer to a waiting run from a group that has no run, such as one restored from a manifest.
+fn remove_orphaned_annotations(group: &Group) -> Verdict {
     let keys = [annotation::CANCEL, annotation::OVERWRITTEN].into_iter();
-    without(keys.filter(|key| group.annotation(key).is_some()).collect())
+    remove_annotations(keys.filter(|key| group.annotation(key).is_some()).collect())
 }
 
-/// The annotations of an ended run go, whichever run left them behind: the latest one has ended, and every one before it had when
-/// that one began. So do the marker, once its record has landed, and the token of its writes; a hold's marker stays for the
-/// acknowledgement.
-fn tidy(group: &Group) -> Verdict {
+/// Removes the annotations of completed runs, whichever run set them. This is safe because the latest run has ended,
+/// and all earlier runs ended before it started.
+///
+/// The terminal marker (whose record is written by now) and the status write token are removed too. The marker of an
+/// automation hold is kept until the hold is acknowledged.
+fn clean_up_annotations(group: &Group) -> Verdict {
     let of_a_run = |key: &str| {
         group
             .annotation(key)
@@ -251,11 +263,11 @@ fn tidy(group: &Group) -> Verdict {
             gone.push(key);
         }
     }
-    without(gone)
+    remove_annotations(gone)
 }
 
 /// Removes these annotations, if any.
-fn without(gone: Vec<&str>) -> Verdict {
+fn remove_annotations(gone: Vec<&str>) -> Verdict {
     if gone.is_empty() {
         return Verdict::nothing();
     }

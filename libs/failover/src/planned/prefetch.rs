@@ -1,9 +1,9 @@
-//! Looks that are made before the record reaches their phase, so that the time in which no site takes writes is short.
+//! Runs read-only checks ahead of their phase, to shorten the write outage.
 //!
-//! Once the fence is proven, a program that only looks need not wait for the phase that asks for it: the lag watcher looks at the target's
-//! catching up, and the Dragonfly promoter at the caches' offsets, while the fencer still drains the source. The status writer keeps what
-//! such a look finds, and takes it in as soon as the record gets there. It is never written before, and lost with the process: the phase
-//! itself asks again.
+//! Once the fence is verified, read-only checks can overlap with the drain: the lag watcher checks whether the target
+//! has caught up, and the Dragonfly promoter compares the cache offsets. The status writer keeps the results in memory
+//! and applies each as soon as the run reaches its phase. Results are never written earlier. If a restart loses them,
+//! the phase repeats the check.
 
 use std::time::Duration;
 
@@ -13,13 +13,14 @@ use bloodraven_types::{Phase, PlannedFailover, Timestamp};
 use crate::deadlines;
 use crate::step::{CacheFact, CatchUpFact, Input};
 
-/// How old a look may be when the record gets there. A site may fall behind or go away later, and the phase then waits for it.
-pub const LOOK_HOLDS_FOR: Duration = Duration::from_secs(1);
+/// The maximum age of a prefetched result when its phase begins. An older result is discarded, because the site may
+/// have fallen behind or failed since, and the phase must then wait for it.
+pub const PREFETCH_MAX_AGE: Duration = Duration::from_secs(1);
 
-/// What can be looked at already, beside the commands of the run's phase.
+/// Returns the checks that can run early, in addition to the commands of the current phase.
 pub(super) fn commands(run: &PlannedFailover) -> Vec<Command> {
-    // The target's catching up has a phase of its own right after the drain, which asks for it by itself. While the source is still being
-    // fenced there is no drain yet, and nothing to look at.
+    // `WaitingForLag` follows the drain and issues its own catch-up command. During `Fencing` there is no drain yet and
+    // nothing to check.
     let catch_up = run.phase == Phase::Draining;
     let cache = run.settings.dragonfly.is_some() && run.admission.cache_skip_reason.is_none();
     let (Some(source), Some(fence), Some(drain)) = (&run.source_site, &run.fence, &run.drain) else {
@@ -47,15 +48,15 @@ pub(super) fn commands(run: &PlannedFailover) -> Vec<Command> {
     catch_up.into_iter().chain(cache).collect()
 }
 
-/// No earlier than the deadline of the phase itself: its wait begins when the drain is over at the latest, and a look that ran out of
-/// time before it would end a wait that has hardly begun.
+/// Returns a deadline no earlier than that of the phase itself, which starts at the latest when the drain times out.
+/// With an earlier deadline, a prefetch timeout could end a wait that has barely started.
 fn deadline(run: &PlannedFailover, drain_start: Timestamp) -> Timestamp {
     let drain = run.settings.drain_timeout.get() + deadlines::LOSS_WINDOW + deadlines::RECORD_WRITER_GRACE;
     drain_start.after(drain + run.settings.max_lag_wait.get())
 }
 
-/// Whether `input` is what a later phase of the run waits for. Only what lets the run go on is worth keeping: whatever stands in its
-/// way is found again by the phase, which knows how long to wait for it.
+/// Whether `input` is a result that a later phase waits for. Only successes are kept. The phase detects any problem
+/// again, and knows how long to wait for it.
 pub fn is_prefetched(run: &PlannedFailover, input: &Input) -> bool {
     matches!(
         (input, run.phase),
@@ -67,7 +68,7 @@ pub fn is_prefetched(run: &PlannedFailover, input: &Input) -> bool {
     )
 }
 
-/// Whether the run has got to where `input`, found ahead of it, belongs.
+/// Whether the run has reached the phase that consumes the prefetched `input`.
 pub const fn is_due(run: &PlannedFailover, input: &Input) -> bool {
     matches!(
         (input, run.phase),

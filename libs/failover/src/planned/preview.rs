@@ -1,23 +1,23 @@
-//! What the object itself would say to a request that is made now: the judgements of a real one, without the run (X-DRY-01).
+//! Evaluates a request against the object as a real request would be, without starting a run (X-DRY-01).
 
 use bloodraven_types::annotation::PlannedFailoverRequest;
+use bloodraven_types::enums::{Check, WaitReason};
 use bloodraven_types::preflight::Finding;
-use bloodraven_types::words::{Check, WaitReason};
 use bloodraven_types::{Group, Reason, Timestamp, bounds};
 
 use super::acceptance;
 use super::refusal::Refusal;
 use super::request::{self, validate};
 use super::settlement::{Settlement, settlement};
-use crate::claim;
+use crate::ownership::claim;
 
-/// The first thing that would keep a request from asking for the claim at once, as a real request would meet it; nothing when
-/// it would be accepted.
+/// Returns the first problem that would keep a real request from requesting the claim immediately, or `None` if the
+/// request would be accepted.
 pub fn preview(group: &Group, request: &PlannedFailoverRequest, now: Timestamp) -> Option<Finding> {
     let blocks = |detail: String| Some(Finding::blocks(Check::Request, detail));
     if let Some(run) = claim::live_run(group) {
         return blocks(format!(
-            "run {} to \"{}\" is under way (phase {})",
+            "run {} to \"{}\" is in progress (phase {})",
             run.run_id, run.target_site, run.phase
         ));
     }
@@ -29,18 +29,18 @@ pub fn preview(group: &Group, request: &PlannedFailoverRequest, now: Timestamp) 
         return blocks(problem.to_string());
     }
     if let Some(refusal) = request::request_only(group, request) {
-        return blocks(told(group, refusal, now));
+        return blocks(describe_refusal(group, refusal, now));
     }
     if let Settlement::Unsettled { detail } = settlement(group, None, now) {
         return blocks(format!("{}: {detail}", WaitReason::AuthorityUnsettled));
     }
     match validate(group, &request.target, now) {
         Ok(()) => None,
-        Err(refusal) => blocks(told(group, refusal, now)),
+        Err(refusal) => blocks(describe_refusal(group, refusal, now)),
     }
 }
 
-fn told(group: &Group, refusal: Refusal, now: Timestamp) -> String {
+fn describe_refusal(group: &Group, refusal: Refusal, now: Timestamp) -> String {
     match refusal {
         Refusal::Reject { reason, detail } => format!("{reason}: {detail}"),
         Refusal::Cooldown { until } => {

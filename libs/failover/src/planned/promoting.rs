@@ -1,7 +1,7 @@
-//! `Promoting` and `Publishing`: from the promotion's intent to the end.
+//! `Promoting` and `Publishing`: from the promotion intent to the terminal record.
 //!
-//! While the phase reads `Promoting` the annotations tell which of the last writes are done: the failover record, then the confirmation
-//! that releases the claim. So a restart lands on the stage that was durable last (PF-CLM-06).
+//! During `Promoting`, the annotations show which of the final writes have committed: first the failover record, then
+//! the confirmation that releases the claim. A restart therefore resumes from the last durable stage (PF-CLM-06).
 
 use std::time::Duration;
 
@@ -13,8 +13,9 @@ use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, StepState, Ti
 
 use super::ending::{self, End, inconsistent, roll_back};
 use super::stage::{PromotionStage, promotion_stage};
+use crate::deadlines;
+use crate::status::{history, roles};
 use crate::step::{Effect, Input, PromotionFact, Step, Verdict, Write};
-use crate::{deadlines, history, roles};
 
 pub(super) fn commands(group: &Group, run: &PlannedFailover) -> Vec<Command> {
     let (Some(source), Some(fence), Some(promotion)) = (&run.source_site, &run.fence, &run.promotion) else {
@@ -38,19 +39,24 @@ pub(super) fn commands(group: &Group, run: &PlannedFailover) -> Vec<Command> {
     }
 }
 
-pub(super) fn promoting(group: &Group, run: &PlannedFailover, told: Option<PromotionFact>, now: Timestamp) -> Verdict {
+pub(super) fn promoting(
+    group: &Group,
+    run: &PlannedFailover,
+    reported: Option<PromotionFact>,
+    now: Timestamp,
+) -> Verdict {
     let Some(promotion) = &run.promotion else {
         return inconsistent(group, run, "no promotion intent in Promoting", now);
     };
-    match told {
-        Some(PromotionFact::Promoted(promoted)) => promoted_now(group, run, promotion, promoted, now),
-        Some(PromotionFact::Failed(failed)) => failed_now(group, run, &failed, now),
-        None => late(group, run, promotion, now),
+    match reported {
+        Some(PromotionFact::Promoted(promoted)) => handle_promoted(group, run, promotion, promoted, now),
+        Some(PromotionFact::Failed(failed)) => handle_failure(group, run, &failed, now),
+        None => check_timeout(group, run, promotion, now),
     }
 }
 
-/// Confirmed live: the failover record is durable before anything is published (PF-PUB-01).
-fn promoted_now(
+/// Handles a confirmed promotion. The failover record must be durable before anything is published (PF-PUB-01).
+fn handle_promoted(
     group: &Group,
     run: &PlannedFailover,
     promotion: &Promotion,
@@ -61,13 +67,13 @@ fn promoted_now(
         let failed = PromotionFailed {
             reason: Reason::TargetChanged,
             detail: format!(
-                "the promotion was intended for server {} and reported by server {}",
+                "the promotion was intended for server {} but reported by server {}",
                 promotion.target_server_uuid, promoted.target_server_uuid
             ),
             reached: PromotionReach::MayBeWritable,
             ambiguous_sites: Vec::new(),
         };
-        return failed_now(group, run, &failed, now);
+        return handle_failure(group, run, &failed, now);
     }
     match promotion_stage(group, run) {
         PromotionStage::Intended => Verdict::Write(record_failover(run, promotion, promoted)),
@@ -86,10 +92,11 @@ fn promoted_now(
     }
 }
 
-/// Writes the failover record. The promotion is handed in once more afterwards.
+/// Writes the failover record, then processes the promotion fact again.
 fn record_failover(run: &PlannedFailover, promotion: &Promotion, promoted: Promoted) -> Step {
-    // The newest failover record counts (PF-PUB-03), so this one is newer than the one that the claim was taken after, however soon
-    // that was and whatever the clocks say. One that came since is another failover's, and stays.
+    // The newest failover record wins (PF-PUB-03), so this record must be newer than the claim's baseline, however
+    // recent that is and regardless of clock skew. A record written after the baseline belongs to another failover and
+    // is kept.
     let last = run.claim_baseline.as_ref().and_then(|baseline| baseline.time);
     let next = last.map(|last| last.after(Duration::from_secs(1)));
     let confirmed = promoted.confirmation_time.whole_seconds().max(promotion.intent_time);
@@ -117,13 +124,13 @@ fn record_failover(run: &PlannedFailover, promotion: &Promotion, promoted: Promo
     }
 }
 
-/// Published: the claim is released by the confirmation, and only then is `Publishing` written (PF-CLM-06).
+/// Handles the publication result. The confirmation releases the claim before `Publishing` is written (PF-CLM-06).
 pub(super) fn published(group: &Group, run: &PlannedFailover, published: Published, now: Timestamp) -> Verdict {
     let Some(promotion) = &run.promotion else {
         return inconsistent(group, run, "no promotion intent in Promoting", now);
     };
     match promotion_stage(group, run) {
-        // A publication that nothing recorded can only be a stray message.
+        // Without a failover record, a publication result can only be a stray message.
         PromotionStage::Intended => Verdict::nothing(),
         PromotionStage::Recorded { at } => {
             let value = RunSince {
@@ -171,14 +178,14 @@ pub(super) fn published(group: &Group, run: &PlannedFailover, published: Publish
     }
 }
 
-/// What a record in `Publishing` says first. The labels that are left follow, and are told at the run's end too.
+/// Returns the prefix of the `Publishing` message. Any label error follows it, and is copied to the final message.
 pub(super) fn publishing(run: &PlannedFailover) -> String {
     format!("publishing \"{}\"", run.target_site)
 }
 
-fn failed_now(group: &Group, run: &PlannedFailover, failed: &PromotionFailed, now: Timestamp) -> Verdict {
+fn handle_failure(group: &Group, run: &PlannedFailover, failed: &PromotionFailed, now: Timestamp) -> Verdict {
     if promotion_stage(group, run) != PromotionStage::Intended {
-        // The promotion is confirmed and recorded: a late failure of another attempt says nothing about it.
+        // The promotion is confirmed and recorded, so a late failure of another attempt is irrelevant.
         return Verdict::nothing();
     }
     match failed.reached {
@@ -197,15 +204,16 @@ fn failed_now(group: &Group, run: &PlannedFailover, failed: &PromotionFailed, no
     }
 }
 
-/// After a possible write: what cannot be explained is held, what could merely not be seen is unconfirmed (PF-PRO-08, PF-PRO-09).
+/// Maps a failure after a possible write to an outcome. An unexplained state causes an automation hold, and a state
+/// that could not be observed leaves the promotion unconfirmed (PF-PRO-08, PF-PRO-09).
 ///
-/// Some refusals mean another thing once the target may be writable: their own reasons belong to runs that have written nothing.
+/// Some reasons are replaced, because they are reserved for runs that have not written to the target.
 const fn after_a_possible_write(reason: Reason) -> (Outcome, Reason) {
     match reason {
         Reason::ForeignWritable | Reason::ExecuteFailed | Reason::AuthorityChanged => {
             (Outcome::ManualRecoveryRequired, reason)
         }
-        // A source that takes writes again beside such a target is another writer.
+        // A source that is writable again, while the target may be writable too, is a second writer.
         Reason::SourceUnfenced => (Outcome::ManualRecoveryRequired, Reason::ForeignWritable),
         Reason::TargetChanged | Reason::DivergentTarget | Reason::InvalidGTID => {
             (Outcome::ManualRecoveryRequired, Reason::ExecuteFailed)
@@ -238,13 +246,14 @@ const fn after_a_possible_write(reason: Reason) -> (Outcome, Reason) {
     }
 }
 
-/// No word from the promoter long past the deadline. Whether it sent the write is not known, so it is not assumed away.
-fn late(group: &Group, run: &PlannedFailover, promotion: &Promotion, now: Timestamp) -> Verdict {
+/// Handles an overdue promoter or publisher. An unresponsive promoter may have sent the write, so the target is assumed
+/// to be possibly writable.
+fn check_timeout(group: &Group, run: &PlannedFailover, promotion: &Promotion, now: Timestamp) -> Verdict {
     match promotion_stage(group, run) {
         PromotionStage::Recorded { at } | PromotionStage::Released { at }
-            if now >= at.after(deadlines::CONFIRMED_TAIL) =>
+            if now >= at.after(deadlines::PUBLICATION_TIMEOUT) =>
         {
-            self::published(group, run, unpublished(group, now), now)
+            self::published(group, run, timed_out_publication(group, now), now)
         }
         PromotionStage::Recorded { .. } | PromotionStage::Released { .. } => Verdict::nothing(),
         PromotionStage::Intended => {
@@ -255,21 +264,22 @@ fn late(group: &Group, run: &PlannedFailover, promotion: &Promotion, now: Timest
             let failed = PromotionFailed {
                 reason: Reason::PromotionUnconfirmed,
                 detail: format!(
-                    "the promoter gave no answer for {limit:?}; \"{}\" may be writable",
+                    "the promoter did not respond within {limit:?}; \"{}\" may be writable",
                     run.target_site
                 ),
                 reached: PromotionReach::MayBeWritable,
                 ambiguous_sites: Vec::new(),
             };
-            failed_now(group, run, &failed, now)
+            handle_failure(group, run, &failed, now)
         }
     }
 }
 
-/// No publisher has answered: the claim is given back, since the loss of the new primary would have to wait for it. Labels and the record
-/// follow the object once there is a publisher (PF-PUB-02).
-fn unpublished(group: &Group, now: Timestamp) -> Published {
-    let error = format!("no publisher answered within {:?}", deadlines::CONFIRMED_TAIL);
+/// Builds a failed publication result for an unresponsive publisher, so that the claim is released. Otherwise an
+/// emergency failover of the new primary would have to wait for the claim. The labels and the DNS record are reconciled
+/// once a publisher is available (PF-PUB-02).
+fn timed_out_publication(group: &Group, now: Timestamp) -> Published {
+    let error = format!("no publisher responded within {:?}", deadlines::PUBLICATION_TIMEOUT);
     Published {
         dns: group.spec.dns.as_ref().map(|_| StepState::Failed),
         dns_error: group.spec.dns.as_ref().map(|_| error.clone()),

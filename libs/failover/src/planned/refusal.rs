@@ -1,34 +1,34 @@
-//! Why a request cannot begin now.
+//! The reasons for which a request cannot start now.
 
 use bloodraven_types::{Reason, Timestamp, WaitReason};
 
-/// Why a request cannot begin now.
+/// Why a request cannot start now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// Waiting cannot cure it: the run ends NotStarted.
+    /// Waiting would not help, so the run ends as `NotStarted`.
     Reject {
-        /// Why.
+        /// The reason to record.
         reason: Reason,
-        /// What exactly.
+        /// A description of the problem.
         detail: String,
     },
     /// A failover was recorded within the cooldown.
     Cooldown {
-        /// When it is over.
+        /// When the cooldown expires.
         until: Timestamp,
     },
     /// A deployment holds the group.
     Hold {
-        /// When the first hold is over unless it is renewed.
+        /// When the earliest hold expires unless it is renewed.
         until: Timestamp,
-        /// Which holds.
+        /// A description of the holds.
         detail: String,
     },
-    /// It may pass: the run waits.
+    /// The condition may be transient, so the run waits.
     Wait {
-        /// Why.
+        /// The wait reason to record.
         reason: WaitReason,
-        /// What exactly.
+        /// A description of the condition.
         detail: String,
     },
 }

@@ -1,9 +1,9 @@
-//! A request: what an annotation asks for, judged against one read of the object.
+//! Evaluates a planned failover request annotation against one read of the object.
 
 use bloodraven_types::annotation::{self, PlannedFailoverRequest, RequestError};
+use bloodraven_types::enums::{DeferReason, OnCooldown};
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::record::PlannedFailover;
-use bloodraven_types::words::{DeferReason, OnCooldown};
 use bloodraven_types::{
     EventReason, Group, Outcome, Phase, Reason, RunId, SiteName, SiteRole, SiteState, Timestamp, WaitReason, Warning,
     bounds,
@@ -14,20 +14,22 @@ use super::deferral::{self, Deferral};
 use super::refusal::Refusal;
 use super::settlement::{Settlement, settlement};
 use super::{claimants, ending, legacy, marked};
-use crate::claim::{self, Claim};
-use crate::hold::{self, Holding};
+use crate::ownership::claim::{self, Claim};
+use crate::ownership::hold::{self, Holding};
+use crate::repair::reclone;
+use crate::status::history;
 use crate::step::{Effect, Input, Step, Verdict, Write};
-use crate::{history, reclone};
 
-/// What `value` makes of the object: a new run, a refusal, or the removal of the annotation. What earlier runs have left comes first.
+/// Handles the request `value`: starts a run, refuses the request, or removes the annotation. Earlier runs are
+/// finalized first.
 pub(super) fn requested(group: &Group, run_id: RunId, value: &str, now: Timestamp) -> Verdict {
     if !annotation::is_told(group.annotation(annotation::PLANNED_FAILOVER), value) {
-        // The annotation was changed or removed since: the message is about something that is no longer asked for.
+        // The notification is stale: the annotation has since been changed or removed.
         return Verdict::nothing();
     }
     match PlannedFailoverRequest::parse(value) {
         Ok(request) => after_earlier_runs(group, run_id, (value, &request), now)
-            .unwrap_or_else(|| judged(group, run_id, &request, now)),
+            .unwrap_or_else(|| evaluate_request(group, run_id, &request, now)),
         Err(error) => rejected(
             RequestError::requested_site(value),
             format!("planned failover refused: {error}"),
@@ -35,7 +37,8 @@ pub(super) fn requested(group: &Group, run_id: RunId, value: &str, now: Timestam
     }
 }
 
-/// What comes before a request is judged: the end of an earlier run that is not on the record yet, or a run that is still live.
+/// Handles an earlier run that is still live or whose result is not recorded yet. Either takes precedence over the
+/// request.
 fn after_earlier_runs(
     group: &Group,
     run_id: RunId,
@@ -47,7 +50,7 @@ fn after_earlier_runs(
         value: value.to_owned(),
     };
     if let Some(mut step) = legacy::refused(group, now) {
-        // The block ends first; a request that was its own goes with it, any other one is judged then.
+        // End the legacy run first. Its own request is removed with it, and any other request is evaluated afterwards.
         if step.then == Some(Input::Tick) {
             step.then = Some(again);
         }
@@ -55,16 +58,17 @@ fn after_earlier_runs(
     }
     let run = group.run()?;
     if let Some(mut step) = marked::record(group, run, now) {
-        // The record that a marker stands for is written before a new run takes its place.
+        // Write the terminal record for the marker before a new run replaces the block.
         step.then = Some(again);
         return Some(Verdict::Write(step));
     }
     if !run.phase.is_terminal() {
-        return Some(beside_live_run(group, run, request, now));
+        return Some(handle_during_live_run(group, run, request, now));
     }
-    // Its run has ended, and the process that ended it was killed before it removed the annotation.
+    // This request's run has ended, but the process was killed before it removed the annotation.
     (run.run_id == run_id).then(|| {
-        let message = format!("planned failover {run_id} has ended already; annotate again to ask for another one");
+        let message =
+            format!("planned failover {run_id} has already ended; annotate the group again to request a new one");
         Verdict::Write(removal(vec![Effect::Event {
             reason: EventReason::PlannedFailoverRejected,
             message,
@@ -72,8 +76,8 @@ fn after_earlier_runs(
     })
 }
 
-/// What a request comes to while no other run is live.
-fn judged(group: &Group, run_id: RunId, request: &PlannedFailoverRequest, now: Timestamp) -> Verdict {
+/// Evaluates a request while no other run is live.
+fn evaluate_request(group: &Group, run_id: RunId, request: &PlannedFailoverRequest, now: Timestamp) -> Verdict {
     let target = || request.target.clone();
     match held(group) {
         Some((true, detail)) => {
@@ -92,51 +96,51 @@ fn judged(group: &Group, run_id: RunId, request: &PlannedFailoverRequest, now: T
         return rejected(target(), format!("planned failover refused: {problem}"));
     }
     let settled = settlement(group, None, now);
-    let is_active = group.status.active_site.as_ref() == Some(&request.target) && unreserved(group).is_none();
+    let is_active = group.status.active_site.as_ref() == Some(&request.target) && reservation_wait(group).is_none();
     match (request_only(group, request), settled) {
         (Some(Refusal::Reject { reason, detail }), _) => not_started(group, run_id, request, reason, &detail, now),
         (_, Settlement::Settled) if is_active => skipped(request),
-        // A hold needs no status to be known, and a failover in flight does not lift it (PF-ADM-07).
+        // A deployment hold does not depend on the status, and applies during a failover too (PF-ADM-07).
         (_, Settlement::Unsettled { detail }) => match Deferral::of_holds(group) {
             Some(deferral) => deferred(group, run_id, request, deferral, now),
             None => admit_waiting(group, run_id, request, WaitReason::AuthorityUnsettled, detail, now),
         },
         (_, Settlement::Settled) => match validate(group, &request.target, now) {
             Ok(()) => admit(group, run_id, request, now),
-            Err(refusal) => refused(group, run_id, request, refusal, now),
+            Err(refusal) => handle_refusal(group, run_id, request, refusal, now),
         },
     }
 }
 
-/// Says that there is no such site, which there are, and which of them was probably meant.
+/// Describes an unknown site, lists the valid sites, and suggests one whose name differs only in case.
 pub fn unknown_site(group: &Group, target: &SiteName) -> String {
     let names: Vec<&str> = group.spec.sites.iter().map(|site| site.name.as_str()).collect();
     let meant = names.iter().find(|name| name.eq_ignore_ascii_case(target.as_str()));
-    let meant = meant.map_or_else(String::new, |name| format!("; write {name}"));
+    let meant = meant.map_or_else(String::new, |name| format!("; did you mean {name}?"));
     format!("site \"{target}\" is not in spec.sites ({}){meant}", names.join(", "))
 }
 
-/// Judges a request against the status, once that is settled (PF-ADM-02).
+/// Validates a request against the status, which must be settled (PF-ADM-02).
 ///
 /// # Errors
-/// Says why the request cannot begin.
+/// Returns the reason why the request cannot start.
 pub fn validate(group: &Group, target: &SiteName, now: Timestamp) -> Result<(), Refusal> {
     let reject = |reason, detail: String| Err(Refusal::Reject { reason, detail });
     check_role(group, target)?;
     if let Some(problem) = group.problems.iter().find(|problem| !problem.is_about_publication()) {
-        // Nothing is fenced on such a spec; once it is mended the request goes on.
+        // Nothing is fenced while the spec is invalid. The request proceeds once the spec is fixed.
         return Err(Refusal::Wait {
             reason: WaitReason::PreflightFailed,
             detail: format!("the group's spec is invalid: {problem}"),
         });
     }
-    if let Some((reason, detail)) = unreserved(group) {
+    if let Some((reason, detail)) = reservation_wait(group) {
         return Err(Refusal::Wait { reason, detail });
     }
     if group.status.active_site.as_ref() == Some(target) {
         return reject(
             Reason::AlreadyActive,
-            format!("site \"{target}\" is the active site already"),
+            format!("site \"{target}\" is already the active site"),
         );
     }
     if let Some(Holding { until, detail }) = hold::holding(group) {
@@ -146,7 +150,7 @@ pub fn validate(group: &Group, target: &SiteName, now: Timestamp) -> Result<(), 
     if let Some(divergent) = status.and_then(|site| site.divergent_gtid.as_ref()) {
         return reject(
             Reason::DivergentTarget,
-            format!("site \"{target}\" holds transactions that the primary does not: {divergent}"),
+            format!("site \"{target}\" has errant transactions that the primary lacks: {divergent}"),
         );
     }
     if let Some(detail) = reclone::awaited(group, target) {
@@ -173,32 +177,32 @@ pub fn validate(group: &Group, target: &SiteName, now: Timestamp) -> Result<(), 
     cooldown(group, now)
 }
 
-/// An update or a restore restarts the sites, so that what the status says of them now is no judgement of the request: it waits
-/// for the end of that (PF-ADM-09). A deployment's hold is told first.
-fn unreserved(group: &Group) -> Option<(WaitReason, String)> {
+/// Returns the wait caused by an update or a restore. Both restart the sites, so the status cannot be used to validate
+/// the request until they complete (PF-ADM-09). A deployment hold takes precedence.
+fn reservation_wait(group: &Group) -> Option<(WaitReason, String)> {
     claimants::reservation(group).filter(|_| hold::holding(group).is_none())
 }
 
-/// The refusals that need no status.
+/// Returns a refusal that does not depend on the observed state of the sites.
 pub(super) fn request_only(group: &Group, request: &PlannedFailoverRequest) -> Option<Refusal> {
     let refused = check_role(group, &request.target).err();
     refused.or_else(|| unexpected_active_site(group, request))
 }
 
-/// Only a site of the spec that may be promoted can be the target (PF-ADM-01).
+/// Checks that the target is in the spec and may be promoted (PF-ADM-01).
 fn check_role(group: &Group, target: &SiteName) -> Result<(), Refusal> {
     let (reason, detail) = match group.site(target).map(|site| site.role) {
         Some(SiteRole::PrimaryCandidate) => return Ok(()),
         Some(SiteRole::DisasterRecovery | SiteRole::ReadOnly) => (
             Reason::TargetNotPromotable,
-            format!("site \"{target}\" is no PrimaryCandidate"),
+            format!("site \"{target}\" is not a PrimaryCandidate"),
         ),
         None => (Reason::UnknownSite, unknown_site(group, target)),
     };
     Err(Refusal::Reject { reason, detail })
 }
 
-/// The compare-and-set of a request (X-CAS-01): judged when it is first seen, and again when it is first validated.
+/// Checks the request's compare-and-set condition (X-CAS-01), both on arrival and at the first validation.
 pub(super) fn unexpected_active_site(group: &Group, request: &PlannedFailoverRequest) -> Option<Refusal> {
     let expected = request.expect.as_ref()?;
     let active = group.status.active_site.as_ref();
@@ -208,19 +212,24 @@ pub(super) fn unexpected_active_site(group: &Group, request: &PlannedFailoverReq
     let found = active.map_or("none", |site| site.as_str());
     Some(Refusal::Reject {
         reason: Reason::UnexpectedActiveSite,
-        detail: format!("the request expects \"{expected}\" to be active, the active site is {found}"),
+        detail: format!("the request expects \"{expected}\" to be active, but the active site is {found}"),
     })
 }
 
-fn beside_live_run(group: &Group, run: &PlannedFailover, request: &PlannedFailoverRequest, now: Timestamp) -> Verdict {
-    if let Some(verdict) = ends_the_wait(group, run, request) {
+fn handle_during_live_run(
+    group: &Group,
+    run: &PlannedFailover,
+    request: &PlannedFailoverRequest,
+    now: Timestamp,
+) -> Verdict {
+    if let Some(verdict) = adopt_end_blockers(group, run, request) {
         return verdict;
     }
     let own_copy = ending::is_own_copy(run, request);
     let keeps_it = match run.phase {
-        // A deferred run takes whatever the annotation says when it resumes (PF-REQ-07).
+        // A deferred run reads the annotation again when it resumes (PF-REQ-07).
         Phase::Deferred => return deferral::reminded(group, run, now),
-        // Until validation decides, the annotation stays (PF-REQ-10).
+        // The annotation is kept until the request is validated (PF-REQ-10).
         Phase::Admitting => own_copy && run.admission.validation_time.is_none(),
         Phase::Fencing
         | Phase::Draining
@@ -239,7 +248,7 @@ fn beside_live_run(group: &Group, run: &PlannedFailover, request: &PlannedFailov
     if own_copy {
         return Verdict::Write(removal(Vec::new()));
     }
-    // Told and not counted: the run that it is beside is the one that counts.
+    // Emit an Event but no metric sample: only the live run is counted.
     let message = "planned-failover annotation ignored: a previous planned failover is still running".to_owned();
     Verdict::Write(removal(vec![Effect::Event {
         reason: EventReason::PlannedFailoverRejected,
@@ -247,23 +256,24 @@ fn beside_live_run(group: &Group, run: &PlannedFailover, request: &PlannedFailov
     }]))
 }
 
-/// An administrator whose request waits for a busy source may ask again with `endBlockers`: the run that waits takes that over (X-BUSY-01).
-fn ends_the_wait(group: &Group, run: &PlannedFailover, request: &PlannedFailoverRequest) -> Option<Verdict> {
-    let mut patient = run.clone();
-    patient.settings.end_blockers = true;
-    let asks_for_it = request.end_blockers && !run.settings.end_blockers && ending::is_own_copy(&patient, request);
+/// Enables `endBlockers` on a waiting run when an administrator repeats its request with that option (X-BUSY-01).
+fn adopt_end_blockers(group: &Group, run: &PlannedFailover, request: &PlannedFailoverRequest) -> Option<Verdict> {
+    let mut updated = run.clone();
+    updated.settings.end_blockers = true;
+    let asks_for_it = request.end_blockers && !run.settings.end_blockers && ending::is_own_copy(&updated, request);
     if run.phase != Phase::Admitting || !asks_for_it {
         return None;
     }
-    // The annotation is a copy of the run's own request then, and goes as such.
+    // After this write the annotation is a copy of the run's own request, and is removed like any other copy.
     let value = group.annotation(annotation::PLANNED_FAILOVER)?.to_owned();
     let run_id = run.run_id;
     Some(Verdict::Write(
-        Step::status(group, patient).then(Input::Requested { run_id, value }),
+        Step::status(group, updated).then(Input::Requested { run_id, value }),
     ))
 }
 
-/// What a standing hold says to a request, and whether the hold's block is the latest one, which is kept then (PF-HLD-02).
+/// If an automation hold is active, returns whether the latest block belongs to the hold's run (and must be kept), and
+/// the refusal detail (PF-HLD-02).
 pub(super) fn held(group: &Group) -> Option<(bool, String)> {
     match claim::holder(group) {
         Claim::Held { run_id: Some(run_id) } => Some((
@@ -279,8 +289,10 @@ pub(super) fn held(group: &Group) -> Option<(bool, String)> {
     }
 }
 
-/// The source that the latest run left fenced by its own fence, unless a failover was recorded since. The status writer, and the topology
-/// manager for a dry run, look at its server before they judge a request, since only that says whether the fence has healed (PF-ADM-16).
+/// Returns the source that the latest run fenced and left fenced, unless a failover was recorded since.
+///
+/// The status writer (or the topology manager, for a dry run) probes that server before it evaluates a request, because
+/// only a probe shows whether the fence has been lifted (PF-ADM-16).
 pub fn left_fenced(group: &Group) -> Option<SiteName> {
     let run = group.run()?;
     let result = run.result.as_ref()?;
@@ -293,9 +305,9 @@ pub fn left_fenced(group: &Group) -> Option<SiteName> {
     run.source_site.clone().filter(|_| fenced)
 }
 
-/// The object with what a look has just found of a site's server.
+/// Returns the group with a freshly probed state for `site`.
 #[must_use]
-pub fn looked_at(mut group: Group, site: &SiteName, state: SiteState) -> Group {
+pub fn with_probed_state(mut group: Group, site: &SiteName, state: SiteState) -> Group {
     let known = &mut group.status.sites;
     match known.iter_mut().find(|known| known.name == site.as_str()) {
         Some(known) => known.state = state,
@@ -308,8 +320,8 @@ pub fn looked_at(mut group: Group, site: &SiteName, state: SiteState) -> Group {
     group
 }
 
-/// The latest run left its source fenced by its own fence, and that has not healed (PF-ADM-16): neither does the source take writes, nor has another
-/// site become the primary since, as one that an administrator has opened.
+/// Returns a refusal if the latest run left its source fenced and the group has not recovered (PF-ADM-16). The group
+/// has recovered when the source is writable, or another site has become the primary, for example by manual promotion.
 pub(super) fn unhealed(group: &Group) -> Option<String> {
     let (run, source) = (group.run()?, left_fenced(group)?);
     let is_writable = |name: &SiteName| {
@@ -326,7 +338,7 @@ pub(super) fn unhealed(group: &Group) -> Option<String> {
     })
 }
 
-fn refused(
+fn handle_refusal(
     group: &Group,
     run_id: RunId,
     request: &PlannedFailoverRequest,
@@ -350,12 +362,12 @@ fn refused(
     }
 }
 
-/// Accepted: the run waits for its claim, and its annotation goes.
+/// Accepts the request: the run starts waiting for the claim, and the annotation is removed.
 fn admit(group: &Group, run_id: RunId, request: &PlannedFailoverRequest, now: Timestamp) -> Verdict {
     let mut run = new_run(group, run_id, request, now);
     run.admission.validation_time = Some(now);
     run.message = format!(
-        "admitting: asking for the claim to move the primary to \"{}\"",
+        "admitting: requesting the claim to move the primary to \"{}\"",
         request.target
     );
     let message = format!("planned failover {run_id} to \"{}\" accepted", request.target);
@@ -366,7 +378,7 @@ fn admit(group: &Group, run_id: RunId, request: &PlannedFailoverRequest, now: Ti
     )
 }
 
-/// Admitted into a wait before its validation: the annotation stays until validation decides (PF-REQ-10).
+/// Accepts the request into a wait before validation. The annotation is kept until then (PF-REQ-10).
 fn admit_waiting(
     group: &Group,
     run_id: RunId,
@@ -411,14 +423,14 @@ fn not_started(
 }
 
 fn skipped(request: &PlannedFailoverRequest) -> Verdict {
-    let message = format!("\"{}\" is the active site already", request.target);
+    let message = format!("\"{}\" is already the active site", request.target);
     Verdict::Write(removal(vec![Effect::Event {
         reason: EventReason::PlannedFailoverSkipped,
         message,
     }]))
 }
 
-/// Refused without a block: an Event, a count, and the annotation goes.
+/// Rejects a request without writing a status block: emits an Event, counts the request, and removes the annotation.
 fn rejected(target: SiteName, message: String) -> Verdict {
     Verdict::Write(removal(vec![
         Effect::Event {
@@ -433,7 +445,7 @@ fn rejected(target: SiteName, message: String) -> Verdict {
     ]))
 }
 
-/// Removes the annotation when it still has the value that was judged.
+/// Removes the annotation if it still has the value that was evaluated.
 pub(super) fn remove(group: &Group, value: &str) -> Verdict {
     if group.annotation(annotation::PLANNED_FAILOVER) == Some(value) {
         Verdict::Write(removal(Vec::new()))
@@ -442,7 +454,8 @@ pub(super) fn remove(group: &Group, value: &str) -> Verdict {
     }
 }
 
-/// Removes the annotation. The write is conditioned on the version that was judged, so only that value goes (PF-REQ-08).
+/// Removes the annotation. The write is conditional on the evaluated resource version, so a newer request is never
+/// removed (PF-REQ-08).
 pub(super) fn removal(effects: Vec<Effect>) -> Step {
     let changes = [(annotation::PLANNED_FAILOVER.to_owned(), None)].into_iter().collect();
     Step {

@@ -1,4 +1,4 @@
-//! `RollingBack`: the target back to a replica where a promotion was intended, then the source back to writable.
+//! `RollingBack`: restores the target as a replica if a promotion was intended, then makes the source writable again.
 
 use bloodraven_types::command::{Command, RestoreTarget, UnfenceSource};
 use bloodraven_types::fact::{TargetRestored, UnfenceFailed, UnfenceObstacle, Unfenced};
@@ -39,16 +39,16 @@ pub(super) fn commands(group: &Group, run: &PlannedFailover) -> Vec<Command> {
 pub(super) fn rolling_back(
     group: &Group,
     run: &PlannedFailover,
-    told: Option<RollbackFact>,
+    reported: Option<RollbackFact>,
     now: Timestamp,
 ) -> Verdict {
     let Some(rollback) = &run.rollback else {
         return inconsistent(group, run, "no rollback in RollingBack", now);
     };
-    match told {
-        Some(RollbackFact::TargetRestored(restored)) => restored_now(group, run, rollback, &restored),
-        Some(RollbackFact::Unfenced(unfenced)) => unfenced_now(group, run, rollback, &unfenced, now),
-        Some(RollbackFact::Failed(failed)) => obstructed(group, run, rollback, &failed, now),
+    match reported {
+        Some(RollbackFact::TargetRestored(restored)) => handle_target_restored(group, run, rollback, &restored),
+        Some(RollbackFact::Unfenced(unfenced)) => handle_unfenced(group, run, rollback, &unfenced, now),
+        Some(RollbackFact::Failed(failed)) => handle_unfence_failure(group, run, rollback, &failed, now),
         None => {
             if now
                 < rollback
@@ -57,24 +57,29 @@ pub(super) fn rolling_back(
             {
                 return Verdict::nothing();
             }
-            // The promoter has said that nothing was written, but an attempt of its after that cannot be ruled out.
+            // The promoter reported that it wrote nothing, but a later attempt cannot be ruled out.
             let failed = UnfenceFailed {
                 cause: if run.promotion.is_some() && rollback.target.is_none() {
                     UnfenceObstacle::TargetUnreadable
                 } else {
                     UnfenceObstacle::StatementsFailed
                 },
-                detail: format!("no answer within {:?}", deadlines::ROLLBACK),
+                detail: format!("the rollback reported no result within {:?}", deadlines::ROLLBACK),
                 target_replicating: rollback.target.as_ref().is_none_or(|target| target.replicating),
                 ambiguous_sites: Vec::new(),
                 source_server_uuid: None,
             };
-            obstructed(group, run, rollback, &failed, now)
+            handle_unfence_failure(group, run, rollback, &failed, now)
         }
     }
 }
 
-fn restored_now(group: &Group, run: &PlannedFailover, rollback: &Rollback, restored: &TargetRestored) -> Verdict {
+fn handle_target_restored(
+    group: &Group,
+    run: &PlannedFailover,
+    rollback: &Rollback,
+    restored: &TargetRestored,
+) -> Verdict {
     if rollback.target.is_some() {
         return Verdict::nothing();
     }
@@ -95,7 +100,7 @@ fn restored_now(group: &Group, run: &PlannedFailover, rollback: &Rollback, resto
     Verdict::Write(Step::status(group, next))
 }
 
-fn unfenced_now(
+fn handle_unfenced(
     group: &Group,
     run: &PlannedFailover,
     rollback: &Rollback,
@@ -112,10 +117,11 @@ fn unfenced_now(
     if !unfenced.target.replicating || restored.is_some_and(|target| !target.replicating) {
         warnings.push(Warning::TargetReplicationNotRestored);
     }
-    // The fencer looks at the target right before it opens a source, and does not open it while the target reads `super_read_only=OFF`.
-    // Only beside a source that another program or an administrator has opened may the target still read so, or be unknown (PF-RBK-03).
+    // The fencer checks the target just before it unfences the source, and does not proceed while the target has
+    // `super_read_only=OFF`. The target can be in that state, or in an unknown one, only if another component or an
+    // administrator made the source writable (PF-RBK-03).
     if unfenced.already_writable && !unfenced.target.super_read_only {
-        // Its channel was left alone then.
+        // In this case the target's replication channel was not restored either.
         warnings.push(Warning::TargetSuperReadOnlyNotRestored);
         warnings.push(Warning::TargetReplicationNotRestored);
     }
@@ -124,7 +130,7 @@ fn unfenced_now(
         .clone()
         .map_or_else(String::new, |site| site.to_string());
     let how = if unfenced.already_writable {
-        "was writable already"
+        "was already writable"
     } else {
         "is writable again"
     };
@@ -138,8 +144,8 @@ fn unfenced_now(
     Verdict::Write(ending::end(group, run.clone(), end, now))
 }
 
-/// How the run ends when a rollback has met something that keeps the source fenced (PF-RBK-02).
-fn obstructed(
+/// Ends a run whose rollback could not unfence the source (PF-RBK-02).
+fn handle_unfence_failure(
     group: &Group,
     run: &PlannedFailover,
     rollback: &Rollback,

@@ -1,25 +1,26 @@
-//! Whether the status means anything now: while a failover is in flight it shows sites on their way.
+//! Determines whether the status is reliable. During a failover it shows the sites in transitional states.
 
 use bloodraven_types::{Group, PlannedFailover, Timestamp};
 
-use crate::{deadlines, history};
+use crate::deadlines;
+use crate::status::history;
 
-/// Whether the status that validation reads means anything now (PF-ADM-10).
+/// Whether the status can be used for validation (PF-ADM-10).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Settlement {
-    /// It does.
+    /// The status is reliable.
     Settled,
-    /// A failover is in flight.
+    /// A failover is in progress.
     Unsettled {
-        /// What exactly.
+        /// The evidence for the failover.
         detail: String,
     },
 }
 
-/// Whether the object's authority is settled, for the run that waits, none for a new request.
+/// Determines whether the group has a settled primary. `run` is the waiting run, or `None` for a new request.
 ///
-/// Nothing new is known of a request in this wait at its next pass, so until it is validated both rules hold for it: the failover that it
-/// met goes on being in flight.
+/// Until a run is validated, the rule for new requests (a recent failover) applies in addition to the rule for runs (a
+/// failover newer than the run). Otherwise the failover that made the request wait would be ignored on the next pass.
 pub fn settlement(group: &Group, run: Option<&PlannedFailover>, now: Timestamp) -> Settlement {
     let Some(active) = &group.status.active_site else {
         return Settlement::Unsettled {

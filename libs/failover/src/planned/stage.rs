@@ -1,18 +1,19 @@
-//! The stages of a planned promotion, told from the failover record and from the confirmation on the object.
+//! Derives the stage of a planned promotion from the failover record and the confirmation annotation.
 
 use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::{Group, Timestamp};
 
-use crate::{claim, history};
+use crate::ownership::claim;
+use crate::status::history;
 
-/// How far a promotion is, as one read of the object shows it.
+/// The progress of a promotion according to one read of the object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PromotionStage {
     /// The intent is durable; the promotion may or may not have been carried out.
     Intended,
     /// The promotion is confirmed and its failover record durable.
     Recorded {
-        /// When it was confirmed.
+        /// When the promotion was confirmed.
         at: Timestamp,
     },
     /// The claim is released.
@@ -22,7 +23,7 @@ pub enum PromotionStage {
     },
 }
 
-/// How far the run's promotion is.
+/// Returns the progress of the run's promotion.
 pub fn promotion_stage(group: &Group, run: &PlannedFailover) -> PromotionStage {
     if let Some(at) = claim::confirmed_at(group, run.run_id) {
         return PromotionStage::Released { at };

@@ -1,8 +1,8 @@
-//! Status writes that keep failing while a run is live: since when, and how the run ends without them (PF-DUR-03 to PF-DUR-06).
+//! Tracks persistently failing status writes, and ends a live run without them (PF-DUR-03 to PF-DUR-06).
 //!
 //! ```text
 //! failed ─► planned-failover-stall-since ─► … 2 minutes (10 seconds once the claim is released) … ─► terminal marker
-//! written ─► the annotation goes
+//! written ─► the annotation is removed
 //! ```
 
 use std::time::Duration;
@@ -16,27 +16,29 @@ use bloodraven_types::{
 
 use super::stage::{PromotionStage, promotion_stage};
 use super::{ending, marked};
+use crate::deadlines;
+use crate::ownership::claim;
+use crate::status::history;
 use crate::step::{Effect, FenceFact, Input, LogLine, Step, Verdict, Write};
-use crate::{claim, deadlines, history};
 
-/// What a status write that failed makes of the object. `group` is a read of it after the failure, `failed` what was to be written
-/// and `input` what it was for.
+/// Handles a failed status write. `group` was read after the failure, `failed` is the status that could not be written,
+/// and `input` is the input that caused the write.
 pub fn status_failed(group: &Group, failed: &GroupStatus, input: &Input, now: Timestamp) -> Verdict {
     let now = now.whole_seconds();
-    // A deferred request owns nothing and has no deadline: it waits for better times.
+    // A deferred request holds no claim and has no deadline, so it can wait for writes to succeed again.
     let Some(run) = claim::live_run(group).filter(|run| run.phase != Phase::Deferred) else {
         return Verdict::nothing();
     };
-    match since(group, run) {
-        None => Verdict::Write(begun(run, now)),
-        Some(since) if now < since.after(limit(group, run)) => Verdict::nothing(),
-        Some(_) => finished(group, run, failed, input, now),
+    match stalled_since(group, run) {
+        None => Verdict::Write(record_stall_start(run, now)),
+        Some(since) if now < since.after(stall_timeout(group, run)) => Verdict::nothing(),
+        Some(_) => end_with_marker(group, run, failed, input, now),
     }
 }
 
-/// The annotation of a stall goes with the first status write of its run that commits (PF-DUR-03).
+/// Removes the stall annotation after the run's first successful status write (PF-DUR-03).
 pub fn status_written(group: &Group) -> Option<Step> {
-    since(group, group.run()?)?;
+    stalled_since(group, group.run()?)?;
     let changes = [(annotation::STALL_SINCE.to_owned(), None)].into_iter().collect();
     Some(Step {
         write: Write::Annotations(changes),
@@ -45,14 +47,15 @@ pub fn status_written(group: &Group) -> Option<Step> {
     })
 }
 
-/// Since when the status writes of this run fail.
-fn since(group: &Group, run: &PlannedFailover) -> Option<Timestamp> {
+/// Returns the time since which this run's status writes have been failing.
+fn stalled_since(group: &Group, run: &PlannedFailover) -> Option<Timestamp> {
     let stall = RunSince::parse(group.annotation(annotation::STALL_SINCE)?).ok()?;
     (stall.run_id == run.run_id).then_some(stall.since)
 }
 
-/// The first failed write of a run; it is never moved forward, so that no restart begins the time anew.
-fn begun(run: &PlannedFailover, now: Timestamp) -> Step {
+/// Records the time of the run's first failed write. The time is never updated, so a restart does not reset the
+/// timeout.
+fn record_stall_start(run: &PlannedFailover, now: Timestamp) -> Step {
     let value = RunSince {
         run_id: run.run_id,
         since: now,
@@ -68,8 +71,9 @@ fn begun(run: &PlannedFailover, now: Timestamp) -> Step {
     }
 }
 
-/// A run that has released its claim has only bookkeeping left: a later failover must not find it live (PF-DUR-05).
-fn limit(group: &Group, run: &PlannedFailover) -> Duration {
+/// Returns the stall timeout. It is shorter once the claim is released, because only bookkeeping remains and a later
+/// failover must not find the run still live (PF-DUR-05).
+fn stall_timeout(group: &Group, run: &PlannedFailover) -> Duration {
     if is_bookkeeping(group, run) {
         deadlines::STALL_AFTER_RELEASE
     } else {
@@ -81,20 +85,33 @@ fn is_bookkeeping(group: &Group, run: &PlannedFailover) -> bool {
     run.phase == Phase::Publishing || claim::is_released(group, run.run_id)
 }
 
-fn finished(group: &Group, run: &PlannedFailover, failed: &GroupStatus, input: &Input, now: Timestamp) -> Verdict {
+fn end_with_marker(
+    group: &Group,
+    run: &PlannedFailover,
+    failed: &GroupStatus,
+    input: &Input,
+    now: Timestamp,
+) -> Verdict {
     let said = |line| Verdict::Nothing(vec![Effect::Log(line)]);
     if let Some(other) = TerminalMarker::of(group).filter(|marker| marker.is_hold() && marker.run_id != run.run_id) {
         return said(LogLine::HoldMarkerStands { held: other.run_id });
     }
-    let ended = conclusion(group, run, failed, input, now);
+    let ended = stalled_result(group, run, failed, input, now);
     if ended.result.outcome == Outcome::Succeeded && !history::is_durable(group, run) {
         return said(LogLine::FailoverRecordNotDurable);
     }
     Verdict::Write(marked::mark(group, run, &ended, now))
 }
 
-/// How the run ends. An end that was decided and could not be written is the end; otherwise nothing is looked at any more.
-fn conclusion(group: &Group, run: &PlannedFailover, failed: &GroupStatus, input: &Input, now: Timestamp) -> EndedRun {
+/// Determines the result of a stalled run. If the failed write held a result, that result is used. Otherwise the result
+/// is derived without probing any server.
+fn stalled_result(
+    group: &Group,
+    run: &PlannedFailover,
+    failed: &GroupStatus,
+    input: &Input,
+    now: Timestamp,
+) -> EndedRun {
     let decided = failed
         .planned_failover
         .as_ref()
@@ -106,16 +123,16 @@ fn conclusion(group: &Group, run: &PlannedFailover, failed: &GroupStatus, input:
         .filter(|hold| hold.run_id == run.run_id)
         .map(|hold| hold.ambiguous_sites.clone())
         .unwrap_or_default();
-    let (mut result, message) = decided.unwrap_or_else(|| unwritten(group, run, input, now));
+    let (mut result, message) = decided.unwrap_or_else(|| derive_result(group, run, input, now));
     result.completion_time = now;
     if result.reason == Some(Reason::AdmissionTimeout) {
-        // It ran out of time because nothing could be written.
+        // Admission timed out only because the status could not be written.
         result.reason = Some(Reason::StatusStalled);
     }
-    of(run, result, message, ambiguous)
+    ended_run(run, result, message, ambiguous)
 }
 
-fn of(run: &PlannedFailover, result: RunResult, message: String, ambiguous_sites: Vec<SiteName>) -> EndedRun {
+fn ended_run(run: &PlannedFailover, result: RunResult, message: String, ambiguous_sites: Vec<SiteName>) -> EndedRun {
     EndedRun {
         schema_version: SCHEMA_VERSION,
         run_id: run.run_id,
@@ -125,8 +142,8 @@ fn of(run: &PlannedFailover, result: RunResult, message: String, ambiguous_sites
     }
 }
 
-/// The end of a run that was in the middle of something.
-fn unwritten(group: &Group, run: &PlannedFailover, input: &Input, now: Timestamp) -> (RunResult, String) {
+/// Derives the result of a run that stalled before it reached one.
+fn derive_result(group: &Group, run: &PlannedFailover, input: &Input, now: Timestamp) -> (RunResult, String) {
     let promoted = match run.phase {
         Phase::Publishing => true,
         Phase::Promoting => promotion_stage(group, run) != PromotionStage::Intended,
@@ -148,11 +165,11 @@ fn unwritten(group: &Group, run: &PlannedFailover, input: &Input, now: Timestamp
     } else if run.phase == Phase::Fencing && never_sent(input) {
         Outcome::RolledBack
     } else {
-        ending::unlooked(run)
+        ending::outcome_without_probe(run)
     };
     let mut warnings = Vec::new();
     if outcome == Outcome::SourceLeftFenced {
-        warnings.extend(ending::left_behind(group, run));
+        warnings.extend(ending::left_fenced_warnings(group, run));
     }
     let result = RunResult {
         outcome,
@@ -178,7 +195,7 @@ fn unwritten(group: &Group, run: &PlannedFailover, input: &Input, now: Timestamp
     (result, message)
 }
 
-/// The fencer's own record of the statement: it says that it has sent none.
+/// Whether the fencer reports that it never sent the fence statement.
 const fn never_sent(input: &Input) -> bool {
     matches!(input, Input::Fence(FenceFact::Failed(failed)) if !failed.sent)
 }

@@ -1,75 +1,80 @@
-//! What the topology manager sets right by itself, beside failovers: a writer that must not be, a second writer, no writer.
+//! Automatic repairs by the topology manager: a writable site that must be read-only, split brain, and no writable
+//! site.
 //!
 //! ```text
-//! sight of the primary ─┬─ ForeignWritable ─► fence it                              whatever holds the claim (PF-TOP-06)
-//!                       ├─ SplitBrain ──────► keep one by history or priorities, fence the others    (PF-TOP-02)
-//!                       └─ NoPrimary ───────► re-assert the one that is named, else an emergency      (PF-HEA-02, X-NOW-01)
+//! PrimarySight ─┬─ ForeignWritable ─► fence the site, whoever holds the claim                 (PF-TOP-06)
+//!               ├─ SplitBrain ──────► keep one by history or priorities, fence the others     (PF-TOP-02)
+//!               └─ NoPrimary ───────► re-assert the named primary, else emergency failover    (PF-HEA-02, X-NOW-01)
 //! ```
 //!
-//! All of it is decided here from earlier looks. The topology manager proves it before it acts: under the claim, on live answers.
+//! These decisions are based on earlier probes. Before it acts, the topology manager verifies them against live
+//! responses while it holds the claim.
 
 pub mod reassert;
+pub mod reclone;
+pub mod rejoin;
+pub mod schedule;
 pub mod split;
 
 use std::time::Duration;
 
+use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::words::EmergencyPhase;
 use bloodraven_types::{EmergencyFailover, EventReason, Group, RunId, SiteName, SiteRole, Timestamp, WriteLease};
 
-use crate::claim::{self, Claim};
-use crate::detection::PrimarySight;
-use crate::without_writer::debounce;
+use crate::health::detection::PrimarySight;
+use crate::health::without_writer::debounce;
+use crate::ownership::claim::{self, Claim};
 
 pub use reassert::{Named, NamedBy};
 pub use split::{KeptBy, Resolution};
 
-/// What is to be done about what was seen.
+/// The repair that the observed state calls for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// Nothing, or nothing yet.
+    /// No repair is needed, or not yet.
     Nothing,
-    /// Something, and another run or program owns the sites.
+    /// A repair is needed, but another run or controller owns the sites.
     Deferred {
-        /// Who.
+        /// The current owner.
         claim: Claim,
     },
-    /// Sites that are never promoted take writes.
+    /// Fence these writable sites, whose roles never allow promotion.
     FenceForeign(Vec<SiteName>),
-    /// One of several writers is kept.
+    /// Keep one of several writable sites and fence the others.
     ResolveSplit(Resolution),
-    /// Nothing tells which of several writers is to be kept: an administrator has to.
+    /// Nothing determines which of these writable sites to keep, so an administrator must decide.
     UndecidedSplit(Vec<SiteName>),
-    /// A primary that was left read-only is made writable again.
+    /// Make a primary that was left read-only writable again.
     Reassert(Named),
-    /// The same, a moment after the last time.
+    /// A re-assert is needed, but the previous one was too recent.
     ReassertLater {
         /// The named primary.
         named: Named,
-        /// When.
+        /// The earliest time for the next re-assert.
         until: Timestamp,
     },
-    /// No site takes writes, and nothing names the one to open.
+    /// No site accepts writes, and nothing identifies the site to make writable.
     NoPrimaryNamed,
 }
 
-/// What is asked about.
+/// The observed state from which a repair is chosen.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen<'a> {
-    /// What the sites say about the primary.
+    /// The state of the primary, derived from all probes.
     pub sight: &'a PrimarySight,
-    /// For how long they have said so; without a writer, for how long there has been none ([`crate::without_writer`]).
+    /// How long that state has lasted. In a write outage, the duration of the outage ([`crate::health::without_writer`]).
     pub lasting: Duration,
-    /// The write lease, as it was read a moment ago; none where there is none.
+    /// The most recently read write lease, if there is one.
     pub lease: Option<&'a WriteLease>,
-    /// Who asks: its own claim does not keep it from acting.
+    /// The caller's identity. Its own claim does not block it.
     pub owner: &'a str,
 }
 
-/// What is wanted at `now`.
+/// Chooses the repair that is needed at `now`.
 pub fn wanted(group: &Group, seen: &Seen<'_>, now: Timestamp) -> Wanted {
     match seen.sight {
-        // Two sites may be one server there: the condition `Ready` says what to mend.
+        // Two sites may be the same server here. The `Ready` condition explains the fix.
         PrimarySight::ForeignWritable(_) | PrimarySight::SplitBrain(_) if group.has_doubtful_sites() => Wanted::Nothing,
         PrimarySight::ForeignWritable(sites) => foreign(group, sites),
         PrimarySight::SplitBrain(sites) if seen.lasting >= group.spec.poll_interval.get() => {
@@ -93,20 +98,22 @@ pub fn wanted(group: &Group, seen: &Seen<'_>, now: Timestamp) -> Wanted {
     }
 }
 
-/// Whether this owner may act: the claim is free, or its own. No hold stands, and no emergency is under way beyond the telling of a loss.
+/// Checks that `owner` may act: the claim is free or its own, no hold is in effect, and no emergency failover is past
+/// `Detected`.
 ///
 /// # Errors
-/// Says who owns the sites.
+/// Returns the current owner of the sites.
 pub fn free_for(group: &Group, owner: &str) -> Result<(), Claim> {
     match claim::holder(group) {
-        Claim::Free => emergency_at_rest(group),
+        Claim::Free => check_no_active_emergency(group),
         Claim::Other { kind, holder } if kind == ClaimKind::Recovery && holder == owner => Ok(()),
         held @ (Claim::Planned { .. } | Claim::Held { .. } | Claim::Other { .. }) => Err(held),
     }
 }
 
-/// Between its claim and its end an emergency only publishes; who is writable then is for the next look.
-fn emergency_at_rest(group: &Group) -> Result<(), Claim> {
+/// An emergency failover that has released the claim is still publishing. Repairs wait for a later probe to show which
+/// site is writable.
+fn check_no_active_emergency(group: &Group) -> Result<(), Claim> {
     let live = group.status.emergency.as_deref().filter(|run| run.is_live());
     match live.map(|run: &EmergencyFailover| (run.phase, run.run_id)) {
         None | Some((EmergencyPhase::Detected, _)) => Ok(()),
@@ -126,8 +133,9 @@ fn emergency_at_rest(group: &Group) -> Result<(), Claim> {
     }
 }
 
-/// The program that clones into a site or restores it holds the claim and writes there; every other site that is writable without ever
-/// being promoted is fenced, whatever holds the claim (PF-CLM-02, PF-TOP-06).
+/// Selects the writable sites to fence. A controller that clones or restores a site holds the claim and writes there.
+/// Every other writable site whose role never allows promotion is fenced, whoever holds the claim (PF-CLM-02,
+/// PF-TOP-06).
 fn foreign(group: &Group, sites: &[SiteName]) -> Wanted {
     let to_fence: Vec<SiteName> = sites
         .iter()
@@ -141,13 +149,14 @@ fn foreign(group: &Group, sites: &[SiteName]) -> Wanted {
     }
 }
 
-/// Whether the site is fenced as soon as it is seen writable: its role is never promoted, and no bootstrap or restore is at work there.
+/// Whether the site must be fenced as soon as it is seen writable: its role never allows promotion, and no bootstrap or
+/// restore is running there.
 pub fn must_not_write(group: &Group, site: &SiteName) -> bool {
     let never_promoted = match group.site(site).map(|site| site.role) {
         Some(SiteRole::DisasterRecovery | SiteRole::ReadOnly) => true,
         Some(SiteRole::PrimaryCandidate) | None => false,
     };
-    let being_made = match claim::holder(group) {
+    let is_being_provisioned = match claim::holder(group) {
         Claim::Other {
             kind: ClaimKind::Bootstrap | ClaimKind::Restore,
             ..
@@ -157,14 +166,15 @@ pub fn must_not_write(group: &Group, site: &SiteName) -> bool {
         }
         Claim::Free | Claim::Planned { .. } | Claim::Held { .. } | Claim::Other { .. } => false,
     };
-    never_promoted && !being_made
+    never_promoted && !is_being_provisioned
 }
 
 fn no_primary(group: &Group, seen: &Seen<'_>, now: Timestamp) -> Wanted {
     let Some(named) = reassert::named(group, seen.lease) else {
         return Wanted::NoPrimaryNamed;
     };
-    // A claim of our own is left from a try whose beginning we could not see: it goes on.
+    // A claim of our own remains from an attempt whose start was not confirmed. That attempt continues without the
+    // backoff.
     let own = claim::holder(group) != Claim::Free;
     match reassert::not_before(group, now) {
         Some(until) if now < until && !own => Wanted::ReassertLater { named, until },
@@ -173,7 +183,7 @@ fn no_primary(group: &Group, seen: &Seen<'_>, now: Timestamp) -> Wanted {
 }
 
 impl Wanted {
-    /// The planned failover whose end comes first (PF-CLM-02).
+    /// The planned failover that must complete first (PF-CLM-02).
     pub const fn deferred_by(&self) -> Option<RunId> {
         if let Self::Deferred {
             claim: Claim::Planned { run_id },
@@ -185,14 +195,14 @@ impl Wanted {
         }
     }
 
-    /// What is told of it as an Event, when it begins.
-    pub fn told(&self) -> Option<(EventReason, String)> {
+    /// The Event to emit when this state begins.
+    pub fn to_event(&self) -> Option<(EventReason, String)> {
         let list = |sites: &[SiteName]| sites.iter().map(SiteName::as_str).collect::<Vec<_>>().join(", ");
         Some(match self {
             Self::ResolveSplit(Resolution { keep, by, fence }) => (
                 EventReason::SplitBrainDetected,
                 format!(
-                    "sites {keep}, {} take writes; \"{keep}\" is kept ({}), the others are fenced",
+                    "sites {keep}, {} are writable; keeping \"{keep}\" ({}) and fencing the others",
                     list(fence),
                     by.as_str()
                 ),
@@ -200,20 +210,22 @@ impl Wanted {
             Self::UndecidedSplit(sites) => (
                 EventReason::SplitBrainDetected,
                 format!(
-                    "sites {} take writes and no failover was recorded that tells which one is to be kept: fence all but one by \
-                     hand, or name them in spec.splitBrainPolicy.sitePriorities",
+                    "sites {} are writable and no recorded failover determines which one to keep: fence all but one \
+                     manually, or list them in spec.splitBrainPolicy.sitePriorities",
                     list(sites)
                 ),
             ),
             Self::NoPrimaryNamed => (
                 EventReason::NoPrimaryDetected,
-                "no site takes writes and nothing names the one that did: open the one with the most complete GTID set by hand"
+                "no site accepts writes and the former primary is unknown: manually make the site with the most \
+                 complete GTID set writable"
                     .to_owned(),
             ),
             Self::ReassertLater { named, until } => (
                 EventReason::NoPrimaryDetected,
                 format!(
-                    "no site takes writes; \"{}\" was made writable a moment ago and is again at {until} at the earliest",
+                    "no site accepts writes; \"{}\" was made writable recently, so the next attempt is at {until} at \
+                     the earliest",
                     named.site
                 ),
             ),

@@ -1,4 +1,5 @@
-//! The re-assert: who is named to be made writable again, when, and on which live answers (PF-HEA-01, PF-HEA-02).
+//! The re-assert makes a read-only primary writable again. This module decides which site, when, and on which live
+//! responses (PF-HEA-01, PF-HEA-02).
 
 use std::time::Duration;
 
@@ -7,117 +8,121 @@ use bloodraven_types::group::{GroupStatus, SiteSpec};
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::{Group, Reassert, RunId, ServerUuid, SiteName, SiteRole, StepState, Timestamp, WriteLease};
 
-use crate::judge::Answers;
-use crate::{fitness, healing, history};
+use crate::checks::judge::Answers;
+use crate::fitness;
+use crate::planned::follow_up;
+use crate::status::history;
 
-/// Between two re-asserts: a server that is fenced again and again is not opened in a tight loop.
-const BACK_OFF: Duration = Duration::from_secs(10);
+/// The minimum time between re-asserts, so that a server that is fenced repeatedly is not made writable in a tight
+/// loop.
+const REASSERT_BACKOFF: Duration = Duration::from_secs(10);
 
-/// Who names a primary.
+/// The evidence that identifies the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NamedBy {
-    /// A planned failover that left it fenced by a fence of its own.
+    /// A planned failover fenced the site and left it fenced.
     Run(RunId),
-    /// The last failover: it was promoted, or may have been.
+    /// The last failover promoted the site, or may have.
     LastFailover,
-    /// The write lease: it held it last.
+    /// The site was the last holder of the write lease.
     WriteLease,
-    /// Every other site follows another one, and it follows none.
+    /// The site is the only one that has no replication source.
     Followers,
 }
 
-/// The primary that is to be made writable again.
+/// The primary to make writable again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
     /// The site.
     pub site: SiteName,
-    /// The only server there that may be opened, where that is known.
+    /// The only server at the site that may be made writable, if known.
     pub server_uuid: Option<ServerUuid>,
-    /// What it must at least hold; absent when nothing is recorded.
+    /// The transactions that the server must at least have. `None` if no set is recorded.
     pub gtid_set: Option<String>,
-    /// Who names it.
+    /// The evidence that identifies this primary.
     pub by: NamedBy,
 }
 
-/// Why it is not made writable now.
+/// The reason why the named primary cannot be made writable now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotNow {
-    /// Only a group of which every site answers is complete enough to tell.
-    #[error("site \"{site}\" does not answer: {detail}")]
+    /// A site is unreachable. The decision needs a response from every site.
+    #[error("site \"{site}\" is unreachable: {detail}")]
     Unreachable {
         /// The site.
         site: SiteName,
-        /// What went wrong.
+        /// The error.
         detail: String,
     },
-    /// A site takes writes.
+    /// A site accepts writes.
     #[error("site \"{site}\" is not read-only")]
     Writable {
         /// The site.
         site: SiteName,
     },
-    /// Another server is in its place.
+    /// The site's server has been replaced.
     #[error("site \"{site}\" is server {found}, not {expected}")]
     Replaced {
         /// The site.
         site: SiteName,
         /// The server that was named.
         expected: ServerUuid,
-        /// The server that answers.
+        /// The server that responded.
         found: ServerUuid,
     },
-    /// Two sites have one identity.
+    /// Two sites have the same server UUID.
     #[error("sites \"{one}\" and \"{other}\" have the same server UUID")]
     SameServer {
-        /// One of them.
+        /// The first site.
         one: SiteName,
-        /// The other.
+        /// The second site.
         other: SiteName,
     },
-    /// It follows another server, so it is no primary that was left fenced.
+    /// The site replicates from another server, so it is not a primary that was left fenced.
     #[error("site \"{site}\" has a replication channel")]
     Follows {
         /// The site.
         site: SiteName,
     },
-    /// It lacks what another site has, or what is recorded.
+    /// The site lacks transactions that another site has or that are recorded.
     #[error("site \"{site}\" lacks {count} transactions of {of}: {missing}")]
     Incomplete {
         /// The site.
         site: SiteName,
-        /// Who has them.
+        /// The site or record that has the transactions.
         of: String,
-        /// Exactly which.
+        /// The missing GTID set.
         missing: String,
-        /// How many.
+        /// The number of missing transactions.
         count: u128,
     },
-    /// A set cannot be parsed.
-    #[error("the set of {of} cannot be parsed: {text:?}")]
+    /// A GTID set cannot be parsed.
+    #[error("cannot parse the GTIDs of {of}: {text:?}")]
     InvalidGtid {
-        /// Whose.
+        /// The site or record that the set came from.
         of: String,
-        /// The text.
+        /// The invalid text.
         text: String,
     },
 }
 
-/// The primary that is named for a re-assert. Most specific first: the latest run's own fence, the last failover, the last holder of the
-/// write lease, the source of all others. A fence that a run could not attribute is lifted by an administrator only, whatever else names its site.
+/// Identifies the primary to re-assert, from the most specific evidence first: the latest run's own fence, the last
+/// failover, the last holder of the write lease, and the source of all other sites. Only an administrator lifts a fence
+/// that a run could not attribute, regardless of other evidence for that site.
 pub fn named(group: &Group, lease: Option<&WriteLease>) -> Option<Named> {
     let record = history::failover_record(group).ok()?;
     let held = |site: &SiteName| {
         let holder = lease.map(|lease| &lease.holder).filter(|holder| holder.site == *site)?;
         Some(holder.server_uuid)
     };
-    let candidate = if let Some(fenced) = healing::fenced_source(group) {
+    let candidate = if let Some(fenced) = follow_up::fenced_source(group) {
         Named {
             server_uuid: Some(fenced.server_uuid),
             site: fenced.site,
             gtid_set: fenced.gtid_set,
             by: NamedBy::Run(fenced.run_id),
         }
-    } else if let Some(site) = healing::last_failover_target(group) {
+    } else if let Some(site) = follow_up::last_failover_target(group) {
         Named {
             server_uuid: held(&site),
             gtid_set: record
@@ -134,18 +139,19 @@ pub fn named(group: &Group, lease: Option<&WriteLease>) -> Option<Named> {
             by: NamedBy::WriteLease,
         }
     } else {
-        followed(group)?
+        sole_source(group)?
     };
     let promotable = group
         .site(&candidate.site)
         .is_some_and(|site| site.role == SiteRole::PrimaryCandidate);
-    let withheld = healing::is_left_to_people(group, &candidate.site);
+    let withheld = follow_up::needs_manual_unfence(group, &candidate.site);
     (promotable && !withheld).then_some(candidate)
 }
 
-/// The primary of a group that has neither failed over nor ever had a write lease, as when its sidecar did not reach the API server from the
-/// beginning: the one site that follows no other. Without a write lease only an administrator can have fenced it.
-fn followed(group: &Group) -> Option<Named> {
+/// The only site without a replication source. This identifies the primary of a group that has never failed over or had
+/// a write lease, for example because its sidecar never reached the API server. With the write lease disabled, only an
+/// administrator can have fenced the site, so `None` is returned.
+fn sole_source(group: &Group) -> Option<Named> {
     let sites = &group.status.sites;
     let mut sources = sites.iter().filter(|site| site.source_host.is_none());
     let (Some(site), None) = (sources.next(), sources.next()) else {
@@ -160,22 +166,26 @@ fn followed(group: &Group) -> Option<Named> {
     })
 }
 
-/// When the next re-assert may begin, by the last one's intent. It moves no role, so no cooldown keeps a group without a writer for it.
+/// The earliest start of the next re-assert, based on the intent of the last one. A re-assert does not move the role,
+/// so the group does not wait out the full failover cooldown for it.
 pub fn not_before(group: &Group, now: Timestamp) -> Option<Timestamp> {
-    // An intent that a wrong clock has dated ahead would keep the group without a writer for as long as that clock was wrong by.
+    // Ignore an intent that a wrong clock dated in the future. It would prolong the write outage by the clock error.
     let last = group
         .status
         .reassert
         .as_deref()
-        .filter(|last| last.time.since(now) <= BACK_OFF)?;
-    Some(last.time.after(BACK_OFF.min(group.spec.failover_cooldown.get())))
+        .filter(|last| last.time.since(now) <= REASSERT_BACKOFF)?;
+    Some(
+        last.time
+            .after(REASSERT_BACKOFF.min(group.spec.failover_cooldown.get())),
+    )
 }
 
-/// Judges the live answers of all sites: the named one read-only, complete and alone in its identity, every other one
-/// reachable and read-only. Says which server is to be opened.
+/// Checks the live responses of all sites, and returns the server to make writable. The named site must be read-only,
+/// have all transactions and have a unique server UUID. Every other site must be reachable and read-only.
 ///
 /// # Errors
-/// Says what is in the way.
+/// Returns the reason why the re-assert must wait.
 pub fn judge(group: &Group, named: &Named, answers: &Answers) -> Result<ServerUuid, NotNow> {
     let mut answered: Vec<(&SiteSpec, &ServerObservation)> = Vec::new();
     for site in &group.spec.sites {
@@ -184,7 +194,7 @@ pub fn judge(group: &Group, named: &Named, answers: &Answers) -> Result<ServerUu
             detail,
         };
         match answers.get(&site.name) {
-            // The named site is opened for applications when only administrators can write there.
+            // A named site on which only administrators can write may still be made writable for applications.
             Some(Ok(answer)) if !(answer.is_fenced() || site.name == named.site && !answer.serves_writes()) => {
                 return Err(NotNow::Writable {
                     site: site.name.clone(),
@@ -199,7 +209,7 @@ pub fn judge(group: &Group, named: &Named, answers: &Answers) -> Result<ServerUu
                 )));
             }
             Some(Err(error)) => return Err(unreachable(error.clone())),
-            None => return Err(unreachable("it was not asked".to_owned())),
+            None => return Err(unreachable("it was not probed".to_owned())),
         }
     }
     let Some((_, own)) = answered.iter().find(|(site, _)| site.name == named.site) else {
@@ -208,17 +218,17 @@ pub fn judge(group: &Group, named: &Named, answers: &Answers) -> Result<ServerUu
             detail: "it is not in spec.sites".to_owned(),
         });
     };
-    identity(named, own, &answered)?;
+    check_identity(named, own, &answered)?;
     if !own.channels.is_empty() {
         return Err(NotNow::Follows {
             site: named.site.clone(),
         });
     }
-    complete(named, own, &answered)?;
+    check_complete(named, own, &answered)?;
     Ok(own.server_uuid)
 }
 
-fn identity(
+fn check_identity(
     named: &Named,
     own: &ServerObservation,
     answered: &[(&SiteSpec, &ServerObservation)],
@@ -242,8 +252,8 @@ fn identity(
     }
 }
 
-/// It holds what is recorded of it, and everything that any site has executed or received.
-fn complete(
+/// Checks that the named site has its recorded GTID set, and every transaction that any site has executed or received.
+fn check_complete(
     named: &Named,
     own: &ServerObservation,
     answered: &[(&SiteSpec, &ServerObservation)],
@@ -281,7 +291,7 @@ fn parse(of: &str, text: &str) -> Result<GtidSet, NotNow> {
     })
 }
 
-/// The status with the intent on it; the claim is taken in the same write.
+/// Adds the re-assert intent to the status. The claim is taken in the same write.
 #[must_use]
 pub fn intended(mut status: GroupStatus, named: &Named, server_uuid: ServerUuid, now: Timestamp) -> GroupStatus {
     let run_id = match named.by {

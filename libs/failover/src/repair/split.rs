@@ -1,31 +1,32 @@
-//! Split brain: which of several writers is kept (PF-TOP-02).
+//! Split-brain resolution: chooses which of several writable sites to keep (PF-TOP-02).
 
 use bloodraven_types::{Group, SiteName, SiteRole};
 
-use crate::{healing, history};
+use crate::planned::follow_up;
+use crate::status::history;
 
-/// Why a writer is kept.
+/// The reason why a writable site is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeptBy {
-    /// It was promoted last.
+    /// The site was promoted last.
     History,
-    /// `spec.splitBrainPolicy.sitePriorities` prefers it.
+    /// `spec.splitBrainPolicy.sitePriorities` prefers the site.
     Priorities,
 }
 
-/// Who is kept, and who is fenced for it.
+/// The site to keep and the sites to fence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resolution {
-    /// The site that goes on.
+    /// The site that stays writable.
     pub keep: SiteName,
-    /// Why.
+    /// The reason for keeping that site.
     pub by: KeptBy,
-    /// The sites that are fenced, in the order of the spec.
+    /// The sites to fence, in the order of the spec.
     pub fence: Vec<SiteName>,
 }
 
 impl KeptBy {
-    /// As text, for logs and Events.
+    /// The reason as text, for logs and Events.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::History => "the last failover made it primary",
@@ -34,8 +35,8 @@ impl KeptBy {
     }
 }
 
-/// Picks the site to keep of those that take writes: the one that was promoted last, else the first of the priorities. Nothing when neither
-/// tells, and when the failover record cannot be read: then the history is not known.
+/// Picks the writable site to keep: the one that was promoted last, or else the first in `sitePriorities`. Returns
+/// `None` if neither applies, or if the failover record is unreadable and the history is therefore unknown.
 pub fn resolve(group: &Group, writable: &[SiteName]) -> Option<Resolution> {
     let writers: Vec<&SiteName> = group
         .spec
@@ -47,7 +48,7 @@ pub fn resolve(group: &Group, writable: &[SiteName]) -> Option<Resolution> {
     if writers.len() < 2 || history::failover_record(group).is_err() {
         return None;
     }
-    let promoted = healing::last_failover_target(group).filter(|site| writers.contains(&site));
+    let promoted = follow_up::last_failover_target(group).filter(|site| writers.contains(&site));
     let preferred = || {
         let priorities = &group.spec.split_brain_policy.site_priorities;
         priorities.iter().find(|site| writers.contains(site)).cloned()

@@ -1,4 +1,4 @@
-//! The margins of the lease: no clock agrees with another, and none is more than 1.5 % fast or slow.
+//! The lease's safety margins, assuming that clocks differ but none runs more than 1.5 % fast or slow.
 
 use bloodraven_failover::lease::{
     Action, GuardTimeout, Holder, Input, PeerAnswer, PromiseRecord, Promises, Verdict, Waiter, change,
@@ -7,18 +7,19 @@ use bloodraven_types::{LeaseDuration, LeaseEpoch, MonotonicTime, WriteLease};
 
 use crate::{ME, OTHER, at, identity, lease, looked, settings};
 
-/// What a clock counts in a second of true time, in milliseconds: one that is slow, one that is right, one that is fast.
+/// Milliseconds counted per real second by a slow, an accurate and a fast clock.
 const SPEEDS: [u64; 3] = [985, 1000, 1015];
-/// One step of true time, in milliseconds.
+/// The simulation step, in milliseconds of real time.
 const STEP: usize = 10;
 
-/// What a clock of that speed shows this many milliseconds after the beginning.
+/// The reading of a clock of the given speed, `milliseconds` after the start.
 fn shows(speed: u64, milliseconds: u64) -> MonotonicTime {
     at(milliseconds * speed / 1000)
 }
 
-/// When the last write of a primary is over whose lease was renewed at the beginning, whose peers promise at `promised` and never again,
-/// and whose server refuses every fence: it is killed, or the guard fences it where the sidecar has died before.
+/// The time by which a primary has stopped writing. Its lease was renewed at the start, its peers promise only at
+/// `promised`, and its server refuses every fence. The sidecar therefore kills the server, or the guard fences it if
+/// the sidecar has died.
 fn last_write(speed: u64, held: &WriteLease, promised: Option<u64>) -> u64 {
     let (mut holder, mut guard_fences) = (Holder::new(settings(held.duration.as_seconds()), at(0)), 0);
     holder.handle(at(0), looked(0, true));
@@ -42,14 +43,15 @@ fn last_write(speed: u64, held: &WriteLease, promised: Option<u64>) -> u64 {
             return guard_fences.max(now);
         }
         if let GuardTimeout::Seconds(idle) = holder.guard_timeout(clock) {
-            // The guard looks every second.
+            // The guard polls once per second.
             guard_fences = guard_fences.max(now + (u64::from(idle) + 1) * 1000);
         }
     }
     panic!("it is never stopped")
 }
 
-/// When a candidate may be opened whose sidecar promised at `promised` and consented right after, if the lease was revoked at the beginning.
+/// The earliest time at which a candidate may be made writable, if the lease was revoked at the start and the
+/// candidate's sidecar promised at `promised` and consented right afterwards.
 fn first_opening((waiter, peer): (u64, u64), held: &WriteLease, promised: Option<u64>) -> u64 {
     let revoked = change::revoked(held);
     let epoch = revoked.epoch;
@@ -71,8 +73,9 @@ fn first_opening((waiter, peer): (u64, u64), held: &WriteLease, promised: Option
     (asked..200_000).step_by(STEP).find(opens).expect("it is opened")
 }
 
-/// Whatever the speeds of their clocks: who renewed right before the revocation, or was promised to right before the consent, takes its
-/// last write before another server may be opened, and so does one whose sidecar has died. X-LEASE-01, X-LEASE-02, X-LEASE-03; B42, B70
+/// At any clock speeds, the old primary stops writing before another server may become writable, even if it renewed
+/// just before the revocation, got a promise just before the consent, or lost its sidecar.
+/// X-LEASE-01, X-LEASE-02, X-LEASE-03; B42, B70
 #[test]
 fn the_old_primary_stops_before_another_is_opened() {
     for seconds in [3, 5, 10, 60] {

@@ -1,6 +1,7 @@
-//! The write lease: the holder's rules, the sidecar around them, and the margins between clocks of different speeds.
+//! Tests of the write lease: the holder's rules, the sidecar around the holder, and the margins for clock drift.
 //!
-//! `libs/sim` plays whole groups with it, whose processes pause and end and whose links break in either direction.
+//! `libs/testing/sim` tests the lease in whole groups, with paused and crashed processes and links that fail in either
+//! direction.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -28,7 +29,7 @@ const ME: (&str, u128) = ("iad", 1);
 /// Another candidate.
 const OTHER: (&str, u128) = ("pdx", 2);
 
-/// This many milliseconds after the beginning.
+/// The monotonic time `milliseconds` after the start.
 const fn at(milliseconds: u64) -> MonotonicTime {
     MonotonicTime::new(Duration::from_millis(milliseconds))
 }
@@ -62,7 +63,7 @@ fn lease(version: &str, epoch: u64, holder: (&str, u128)) -> WriteLease {
     }
 }
 
-/// A renewal in epoch 5 that was sent at that moment was accepted. It names the peers that may be asked from then on.
+/// An accepted renewal in epoch 5 that was sent at `sent`. The renewal lists the peers that may be asked for promises.
 fn renewed(sent: u64, version: &str) -> Input {
     Input::Written {
         sent: at(sent),
@@ -73,7 +74,7 @@ fn renewed(sent: u64, version: &str) -> Input {
     }
 }
 
-/// A look that was sent at that moment found the server so.
+/// The result of a server probe that was sent at `sent`.
 fn looked(sent: u64, writable: bool) -> Input {
     Input::Looked {
         sent: at(sent),

@@ -1,4 +1,4 @@
-//! The holder's rules one by one, as short stories.
+//! The lease holder's rules, one scenario each.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use bloodraven_types::{LeaseContent, LeaseDuration, LeaseEpoch, LeaseState, Site
 
 use crate::{ME, OTHER, at, lease, looked, renewed, settings};
 
-/// A holder that has seen its server fenced at 0 and open at 250 ms.
+/// A holder that saw its server fenced at 0 ms and writable at 250 ms.
 fn opened() -> Holder {
     let mut holder = Holder::new(settings(10), at(0));
     assert_eq!(holder.handle(at(0), looked(0, false)), [Action::Read]);
@@ -18,7 +18,7 @@ fn opened() -> Holder {
     holder
 }
 
-/// The same with a renewal that was sent at 300 ms and accepted.
+/// Like `opened`, with an accepted renewal that was sent at 300 ms.
 fn holding() -> Holder {
     let mut holder = opened();
     let read = holder.handle(at(300), Input::Read(Some(lease("2", 5, ME))));
@@ -29,7 +29,7 @@ fn holding() -> Holder {
     holder
 }
 
-/// The write that is asked for.
+/// The lease write among `actions`, if any.
 fn write(actions: &[Action]) -> Option<(&Option<WriteLease>, &LeaseContent)> {
     actions.iter().find_map(|action| {
         let Action::Write { over, content } = action else {
@@ -39,14 +39,14 @@ fn write(actions: &[Action]) -> Option<(&Option<WriteLease>, &LeaseContent)> {
     })
 }
 
-/// The spec changed in that.
+/// The default settings with `change` applied, as an input.
 fn changed(change: impl FnOnce(&mut HolderSettings)) -> Input {
     let mut settings = settings(10);
     change(&mut settings);
     Input::Settings(settings)
 }
 
-/// Why a fence is asked for.
+/// The cause of the fence among `actions`, if any.
 fn fence_cause(actions: &[Action]) -> Option<&FenceCause> {
     actions.iter().find_map(|action| {
         let Action::Fence(cause) = action else { return None };
@@ -62,8 +62,8 @@ fn is_proven(holder: &Holder) -> bool {
     matches!(holder.standing(), ServerState::Writable { proof: Some(_), .. })
 }
 
-/// X-LEASE-01: a server seen writable while the lease named another is fenced only after one uncached read, and goes on at once when
-/// that names it.
+/// X-LEASE-01: a server that became writable while the lease named another holder is fenced only after an uncached
+/// read, and stays writable if that read shows it as the holder.
 #[test]
 fn a_promotion_may_be_a_second_old() {
     let fenced = opened().handle(at(300), Input::Read(Some(lease("1", 4, OTHER))));
@@ -71,8 +71,8 @@ fn a_promotion_may_be_a_second_old() {
     assert!(is_proven(&holding()));
 }
 
-/// X-LEASE-01: a refused renewal is looked into at once, and a lease that names a newer epoch of another server, or of none, fences without a
-/// question to the peers.
+/// X-LEASE-01: a renewal conflict triggers an immediate read, and a newer epoch (another holder's, or a revocation)
+/// fences the server without asking the peers.
 #[test]
 fn a_newer_epoch_fences_at_once() {
     let content = change::revoked(&lease("3", 5, ME));
@@ -91,8 +91,9 @@ fn a_newer_epoch_fences_at_once() {
     }
 }
 
-/// PF-HEA-02: an administrator opens the server that a failover has left fenced, and it stays open: no other server was given the lease since, so it
-/// is taken back, over just that version. Where another server gave it back, or commits are to wait for others, the opened one is fenced.
+/// PF-HEA-02: if an administrator makes a fenced server writable and no other server has held the lease since, the
+/// sidecar reacquires the lease, conditional on the version it read. If another server released the lease, or
+/// semi-synchronous replication is on, the server is fenced.
 #[test]
 fn a_server_opened_by_hand_takes_its_lease_back() {
     let given_back = |holder| {
@@ -128,7 +129,7 @@ fn a_server_opened_by_hand_takes_its_lease_back() {
     );
 }
 
-/// What the peers answer to a request that was sent at 2,310 ms.
+/// The peers' responses to a promise request that was sent at 2,310 ms.
 fn promised(of_sjc: PeerAnswer) -> Input {
     Input::Promised {
         sent: at(2_310),
@@ -141,9 +142,10 @@ fn promised(of_sjc: PeerAnswer) -> Input {
     }
 }
 
-/// Writes go on until the deadline and not a millisecond longer. It counts from the *sending* of the last renewal that was accepted, however
-/// late its answer came, or from that of a request to which all peers have promised; no error, no read and no single peer moves it, and a
-/// shorter duration binds from its sending, since its answer may be lost. X-LEASE-01, X-LEASE-02; B43, B44, B45
+/// The server accepts writes exactly until the deadline. The deadline counts from the *sending* of the last accepted
+/// renewal, however late the response, or of the last request that all peers granted. Errors, reads and a single peer's
+/// promise do not extend it. A shorter duration applies as soon as it is sent, because the response may be lost.
+/// X-LEASE-01, X-LEASE-02; B43, B44, B45
 #[test]
 fn writes_go_on_until_the_deadline() {
     let errors = (2_310..9_790).step_by(10).map(|now| (now, Input::NoNews));
@@ -197,7 +199,8 @@ fn writes_go_on_until_the_deadline() {
     }
 }
 
-/// X-LEASE-02, B45: without news of the lease the peers are asked; `failsafe: false` asks none.
+/// X-LEASE-02, B45: when a renewal gets no response, the holder asks its peers for promises, unless `failsafe` is
+/// false.
 #[test]
 fn peers_are_asked_when_there_is_no_news() {
     for failsafe in [true, false] {
@@ -210,8 +213,8 @@ fn peers_are_asked_when_there_is_no_news() {
     }
 }
 
-/// B42: a sidecar that was paused past its deadline fences before it does anything else, even when what woke it is an answer that
-/// was given in time.
+/// B42: a sidecar that was paused past its deadline fences first, even if it wakes up to a response that was sent in
+/// time.
 #[test]
 fn a_paused_sidecar_fences_first() {
     for input in [Input::Tick, looked(40_000, true), Input::NoNews, renewed(2_300, "4")] {
@@ -226,8 +229,8 @@ fn a_paused_sidecar_fences_first() {
     }
 }
 
-/// What a holder is told while its server answers so from one second on: when the first fence was asked for within a minute. The API server
-/// takes each renewal.
+/// The time of the first fence within a minute, if probes return `look` from 1 s on. The API server accepts every
+/// renewal.
 fn fenced_at(settings: HolderSettings, look: impl Fn(u64) -> Input) -> Option<u64> {
     let mut holder = holding();
     holder.handle(at(400), Input::Settings(settings));
@@ -259,9 +262,9 @@ fn fenced_at(settings: HolderSettings, look: impl Fn(u64) -> Input) -> Option<u6
     None
 }
 
-/// A server that hangs for good loses its lease although its sidecar lives, so that no cooldown keeps the group without a writer. A pause of
-/// one lease and a half costs nothing but itself, and so does one that lasts where no other site could take over; a server that refuses
-/// each look with an error runs. X-LEASE-01, X-LEASE-05, X-NOW-01
+/// A server that hangs permanently loses its lease even though its sidecar is running, so the cooldown cannot prolong
+/// the write outage. The server keeps the lease if it pauses for only 1.5 lease durations, if no other site could take
+/// over, or if it responds to every probe with an error. X-LEASE-01, X-LEASE-05, X-NOW-01
 #[test]
 fn a_server_that_hangs_for_good_gets_no_more_time() {
     let hangs = |now| Input::Silent { sent: at(now - 250) };
@@ -278,9 +281,9 @@ fn a_server_that_hangs_for_good_gets_no_more_time() {
     assert_eq!(fenced_at(alone, hangs), None);
 }
 
-/// X-LEASE-01: a server that was just opened and whose lease cannot be read is fenced within the duration, counted from a second
-/// before it was last seen read-only: no grant under which it was opened is older. So is one that was given the lease and hangs before it
-/// was seen open; one that was given nothing is not.
+/// X-LEASE-01: a newly writable server whose lease cannot be read is fenced within the lease duration, counted from one
+/// second before it was last seen read-only, because its grant cannot be older. The same applies to a server that was
+/// granted the lease and hangs before it is seen writable, but not to a server without a grant.
 #[test]
 fn a_server_that_may_have_been_opened_is_bounded() {
     let opened = [Input::NoNews, looked(5_250, true)];
@@ -306,7 +309,7 @@ fn a_server_that_may_have_been_opened_is_bounded() {
     }
 }
 
-/// X-LEASE-01: a server that hangs and only may have been opened gives nothing back on the strength of that.
+/// X-LEASE-01: the holder does not release the lease merely because it assumed that a hung server was writable.
 #[test]
 fn an_assumption_gives_no_lease_back() {
     let mut holder = Holder::new(settings(10), at(0));
@@ -319,7 +322,8 @@ fn an_assumption_gives_no_lease_back() {
     assert_eq!(write(&actions), None, "it may still be about to be opened");
 }
 
-/// X-LEASE-01: a fence that is not read back shuts applications out and kills mysqld when its limit comes, where that is allowed.
+/// X-LEASE-01: an unconfirmed fence escalates: it locks applications out and, if allowed, kills mysqld at the time
+/// limit.
 #[test]
 fn a_fence_grows_sharper() {
     for may_kill in [true, false] {
@@ -339,8 +343,8 @@ fn a_fence_grows_sharper() {
     }
 }
 
-/// X-LEASE-01, B46: the lease is given back only after the server was read back as read-only or seen gone, and not when it was given
-/// a moment ago and the server may be about to be opened under it.
+/// X-LEASE-01, B46: the lease is released only after the server is seen read-only or gone, and not right after a grant,
+/// when the server may be about to become writable.
 #[test]
 fn released_after_the_server_stopped() {
     for ended in [looked(3_000, false), Input::Gone { sent: at(3_000) }] {
@@ -363,7 +367,7 @@ fn released_after_the_server_stopped() {
     assert!(write(&granted.handle(at(10_100), looked(10_100, false))).is_some());
 }
 
-/// X-LEASE-01: a site that is no PrimaryCandidate makes no lease, and its writable server is fenced.
+/// X-LEASE-01: a site that is not a `PrimaryCandidate` creates no lease, and its server is fenced if writable.
 #[test]
 fn a_reader_makes_no_lease() {
     for is_candidate in [true, false] {
@@ -381,8 +385,8 @@ fn a_reader_makes_no_lease() {
     }
 }
 
-/// X-LEASE-03: a sidecar that starts beside a writable server leaves the guard alone until a renewal of its own is accepted, so that
-/// a predecessor's guard still does its work.
+/// X-LEASE-03: a sidecar that starts beside a writable server leaves the guard alone until its own renewal is accepted,
+/// so the guard armed by its predecessor stays in effect.
 #[test]
 fn the_guard_is_taken_only_with_proof() {
     let mut holder = Holder::new(settings(10), at(0));

@@ -1,10 +1,10 @@
-//! The sidecar as one machine: what its shell is told to do, as short stories.
+//! The sidecar's state machine: the work that it requests from its I/O shell in each scenario.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bloodraven_failover::lease::sidecar::{
-    Event, GuardLook, NoLook, Notice, PersistedState, ServerLook, Sidecar, SiteSettings, Work,
+    Event, GuardProbe, Notice, PersistedState, ServerProbe, ServerProbeError, Sidecar, SiteSettings, Work,
 };
 use bloodraven_failover::lease::{HolderSettings, Input, PromiseRecord};
 use bloodraven_types::lease::{SidecarAnswer, SidecarRequest};
@@ -23,28 +23,28 @@ fn told(enabled: bool) -> Event {
     })
 }
 
-fn look(writable: bool, offline_mode: bool) -> Result<ServerLook, NoLook> {
-    Ok(ServerLook {
+fn look(writable: bool, offline_mode: bool) -> Result<ServerProbe, ServerProbeError> {
+    Ok(ServerProbe {
         server_uuid: identity(ME).server_uuid,
         writable,
         offline_mode,
-        guard: GuardLook::default(),
+        guard: GuardProbe::default(),
     })
 }
 
-/// A look that was sent right before found the server so.
+/// The result of a server probe that was sent at `now`.
 fn looked(now: u64, writable: bool, offline_mode: bool) -> Event {
     Event::Looked(at(now), look(writable, offline_mode))
 }
 
-/// One that has just begun beside the server, with what another has left on the disk.
+/// A newly started sidecar, with the state that its predecessor persisted.
 fn begun(left: PersistedState) -> Sidecar {
     let mut sidecar = Sidecar::new(SiteName::from("iad"), left, at(0));
     sidecar.handle(at(0), told(true));
     sidecar
 }
 
-/// The lease is read, and renewed at the same moment.
+/// Reads the lease and renews it at `now`.
 fn renew(sidecar: &mut Sidecar, now: u64) {
     sidecar.handle(at(now), Event::Lease(Input::Read(Some(lease("1", 5, ME)))));
     sidecar.handle(at(now + 10), Event::Lease(renewed(now, "2")));
@@ -57,7 +57,7 @@ fn promise(epoch: u64) -> SidecarRequest {
     }
 }
 
-/// What is left of its promises, as it says when it consents to epoch 5.
+/// Requests consent to epoch 5 and returns the remaining time of the sidecar's promises.
 fn consent(sidecar: &mut Sidecar, now: u64) -> Option<Duration> {
     let epoch = LeaseEpoch::new(5);
     let answer = sidecar.answer(at(now), &SidecarRequest::Consent { epoch });
@@ -67,7 +67,7 @@ fn consent(sidecar: &mut Sidecar, now: u64) -> Option<Duration> {
     Some(consented.promise_runs_for)
 }
 
-/// One whose server is open and whose renewal was sent at 20 ms.
+/// A sidecar whose server is writable and whose renewal was sent at 20 ms.
 fn holding() -> Sidecar {
     let mut sidecar = begun(PersistedState::default());
     sidecar.handle(at(5), looked(1, false, false));
@@ -83,7 +83,7 @@ fn restarted(sidecar: &Sidecar) -> Sidecar {
     })
 }
 
-/// A server that refuses the sidecar's login is not called silent: the self-test gives its refusal, until it lets the sidecar in.
+/// The self-test reports a rejected login as such, not as an unresponsive server, until a login succeeds.
 #[test]
 fn a_refused_login_is_told_as_such() {
     let mut sidecar = begun(PersistedState::default());
@@ -92,20 +92,23 @@ fn a_refused_login_is_told_as_such() {
         sidecar
             .problems(at(1))
             .iter()
-            .any(|problem| problem.contains("does not answer"))
+            .any(|problem| problem.contains("is not responding"))
     );
-    sidecar.handle(at(2), Event::Looked(at(1), Err(NoLook::Refused(refusal.clone()))));
+    sidecar.handle(
+        at(2),
+        Event::Looked(at(1), Err(ServerProbeError::Refused(refusal.clone()))),
+    );
     let told = sidecar.problems(at(3));
     assert!(told.contains(&refusal), "{told:?}");
     assert!(
-        !told.iter().any(|problem| problem.contains("does not answer")),
+        !told.iter().any(|problem| problem.contains("is not responding")),
         "{told:?}"
     );
     sidecar.handle(at(5), looked(4, false, false));
     assert!(!sidecar.problems(at(6)).contains(&refusal));
 }
 
-/// The self-test says in words why a server is being fenced, and of a server that is away only that.
+/// The self-test explains why a server is being fenced, but reports an unresponsive server only as unresponsive.
 #[test]
 fn a_fence_is_told_in_words() {
     let mut sidecar = holding();
@@ -115,15 +118,16 @@ fn a_fence_is_told_in_words() {
         told.contains("being fenced: its write lease was not renewed in time"),
         "{told}"
     );
-    sidecar.handle(at(20_010), Event::Looked(at(20_005), Err(NoLook::Silent)));
+    sidecar.handle(at(20_010), Event::Looked(at(20_005), Err(ServerProbeError::Silent)));
     let told = sidecar.problems(at(20_011)).join("; ");
     assert!(
-        told.contains("the server beside the sidecar does not answer") && !told.contains("being fenced"),
+        told.contains("the sidecar's MySQL server is not responding") && !told.contains("being fenced"),
         "{told}"
     );
 }
 
-/// A sidecar that has held an epoch keeps that on disk as a consent, and so makes no promise for an older one after a restart. X-LEASE-02
+/// A sidecar persists the epoch it held as a consent, so after a restart it refuses promises for older epochs.
+/// X-LEASE-02
 #[test]
 fn what_was_held_is_kept() {
     let sidecar = holding();
@@ -132,7 +136,8 @@ fn what_was_held_is_kept() {
     assert!(matches!(answer, SidecarAnswer::Refused(_)), "{answer:?}");
 }
 
-/// A promise is part of what has to be on disk before it is given, and a consent tells what is left of it. X-LEASE-02
+/// A promise is part of the state to persist before responding, and a consent reports the promise's remaining time.
+/// X-LEASE-02
 #[test]
 fn a_promise_is_kept_before_it_is_given() {
     let mut sidecar = Sidecar::new(SiteName::from("iad"), PersistedState::default(), at(0));
@@ -146,8 +151,8 @@ fn a_promise_is_kept_before_it_is_given() {
     assert_eq!(consent(&mut sidecar, 500), Some(Duration::from_millis(10_000)));
 }
 
-/// The guard's lock is not held by a sidecar that has just found its server open, and is once a renewal was accepted; a fence
-/// that is not read back shuts applications out, and they are let in as soon as it is. X-LEASE-01, X-LEASE-03
+/// The sidecar holds the guard's lock only after an accepted renewal, and an unconfirmed fence locks applications out
+/// until the fence is confirmed. X-LEASE-01, X-LEASE-03
 #[test]
 fn the_guard_and_the_fence() {
     let mut found_open = begun(PersistedState::default());
@@ -174,12 +179,12 @@ fn the_guard_and_the_fence() {
     assert!(!after.contains(&Work::NoteOpen), "{after:?}");
 }
 
-/// Whether the guard's lock is to be held.
+/// Whether `work` asks to hold the guard's lock.
 fn holds_guard(work: &[Work]) -> bool {
     work.iter().any(|one| matches!(one, Work::Guard(_)))
 }
 
-/// A group without a write lease is looked at and never fenced, and its guard's lock is held all the same. X-LEASE-03
+/// With the write lease disabled, the sidecar never fences its server but still holds the guard's lock. X-LEASE-03
 #[test]
 fn without_a_lease_nothing_is_fenced() {
     let mut sidecar = Sidecar::new(SiteName::from("iad"), PersistedState::default(), at(0));
@@ -195,7 +200,7 @@ fn without_a_lease_nothing_is_fenced() {
     assert_eq!(sidecar.problems(at(60_000)), Vec::<String>::new());
 }
 
-/// Until when the guard is told to wait.
+/// The deadline that `work` passes to the guard, if any.
 fn told_until(work: &[Work]) -> Option<MonotonicTime> {
     work.iter().find_map(|one| {
         let Work::TellGuard(until) = one else { return None };
@@ -203,9 +208,8 @@ fn told_until(work: &[Work]) -> Option<MonotonicTime> {
     })
 }
 
-/// The guard is told for how long the last renewal holds, with each renewal anew. A sidecar that is started again tells it nothing and
-/// leaves its lock alone before a renewal of its own was accepted, so that a restart within the lease costs no write and an end of the
-/// lease is not put off. X-LEASE-06
+/// Each renewal passes a new deadline to the guard. A restarted sidecar touches neither the deadline nor the lock until
+/// its own renewal is accepted, so a restart neither interrupts writes nor delays the lease's expiry. X-LEASE-06
 #[test]
 fn the_guard_waits_for_a_restarted_sidecar() {
     let mut sidecar = holding();
@@ -228,15 +232,16 @@ fn the_guard_waits_for_a_restarted_sidecar() {
     );
 }
 
-/// A fence of the guard is told once, also to a sidecar that was started after it; one that the sidecar has asked for is its own. X-LEASE-05
+/// A fence by the guard is reported once, and a fence that the sidecar requested is not attributed to the guard.
+/// X-LEASE-05
 #[test]
 fn a_fence_of_the_guard_is_told() {
     let is_told = |sidecar: &mut Sidecar, now| {
-        let guard = GuardLook {
+        let guard = GuardProbe {
             watches: true,
             has_fenced: true,
         };
-        let fenced = look(false, false).map(|look| ServerLook { guard, ..look });
+        let fenced = look(false, false).map(|look| ServerProbe { guard, ..look });
         let work = sidecar.handle(at(now), Event::Looked(at(now - 10), fenced));
         work.contains(&Work::Say(Notice::GuardFenced))
     };
@@ -250,7 +255,7 @@ fn a_fence_of_the_guard_is_told() {
     assert!(!is_told(&mut sidecar, 61_300));
 }
 
-/// Applications that were shut out for a fence which never came about are let in once the lease is held again, and not before. X-OFF-01
+/// Applications locked out for a fence that never completed are let back in only once the lease is held again. X-OFF-01
 #[test]
 fn shut_out_is_never_for_good() {
     let mut sidecar = begun(PersistedState {
@@ -264,7 +269,8 @@ fn shut_out_is_never_for_good() {
     assert!(work.contains(&Work::LetIn), "{work:?}");
 }
 
-/// A lease whose epoch went back with the API server's data is told once, lowers no consent, and is renewed in the epoch that was held. X-LEASE-02
+/// If the lease's epoch goes backwards with the API server's data, the sidecar reports it once, keeps its consent, and
+/// renews in the epoch it held. X-LEASE-02
 #[test]
 fn an_epoch_that_went_back_is_told() {
     let older: WriteLease = lease("1", 2, ME);
@@ -284,7 +290,8 @@ fn an_epoch_that_went_back_is_told() {
     assert_eq!(work.filter(went_back).count(), 1);
 }
 
-/// A sidecar without a record of earlier promises makes none for the length of a lease, and says to a candidate how long to wait. X-LEASE-02
+/// A sidecar without a record of earlier promises makes none for one lease duration, and tells a candidate how long to
+/// wait. X-LEASE-02
 #[test]
 fn a_missing_record_is_waited_for() {
     let promises = PromiseRecord {
@@ -309,9 +316,9 @@ fn a_missing_record_is_waited_for() {
     ));
 }
 
-/// A sidecar whose own server takes writes promises nothing to another writer, whatever epoch that one names: an API server that was restored
-/// from a backup may have given the lease a second time, and the first holder has to stop within a lease. The refusal costs no candidate a
-/// wait. X-LEASE-01, X-LEASE-02
+/// A sidecar whose own server is writable refuses promises in any epoch, and the refusal delays no candidate. An API
+/// server restored from a backup may have granted the lease twice, and the first holder must then stop within one lease
+/// duration. X-LEASE-01, X-LEASE-02
 #[test]
 fn no_writer_promises_to_another() {
     let mut sidecar = holding();

@@ -1,15 +1,15 @@
-//! The topology manager's signs of life, or the lack of them.
+//! Runs whose topology manager is absent or not ready.
 
-use bloodraven_failover::claim::{Claim, holder};
-use bloodraven_failover::healing;
+use bloodraven_failover::ownership::claim::{Claim, holder};
 use bloodraven_failover::planned::absence::Manager;
+use bloodraven_failover::planned::follow_up;
 use bloodraven_types::annotation::{CONFIRMED, MANAGER_ABSENT_SINCE};
 use bloodraven_types::{EventReason, Outcome, Phase, Reason, WaitReason};
 
 use crate::kit::{FRA, World, at, facts, groups, site};
 
-/// A run that holds the claim is counted out from a durable moment that no later look moves; after thirty seconds that is told, and
-/// after five minutes the run ends without a look at any server, as the contract says for its phase.
+/// If the manager of a run that holds the claim is absent, a fixed start time is recorded, an Event follows after 30
+/// seconds, and after five minutes the run ends with the outcome for its phase, without probing any server.
 /// spec: PF-DUR-09, PF-OBS-01, PF-OBS-04
 #[test]
 fn a_run_without_a_manager_ends_after_five_minutes() {
@@ -49,13 +49,13 @@ fn a_run_without_a_manager_ends_after_five_minutes() {
         assert_eq!(holder(&world.group), Claim::Free);
         world.tick();
         assert_eq!(world.group.annotation(MANAGER_ABSENT_SINCE), None);
-        let named = healing::fenced_source(&world.group).is_some();
+        let named = follow_up::fenced_source(&world.group).is_some();
         assert_eq!(named, phase != Phase::Promoting, "{phase}: named once a manager starts");
-        assert_eq!(healing::unconfirmed_target(&world.group), None, "no program looked");
+        assert_eq!(follow_up::unconfirmed_target(&world.group), None, "no program looked");
     }
 }
 
-/// A manager that comes back in time ends the count; the next absence begins a new one. spec: PF-DUR-09
+/// A manager that returns in time resets the absence timer. spec: PF-DUR-09
 #[test]
 fn a_manager_that_comes_back_ends_the_count() {
     for back in [Manager::Ready, Manager::NotReady] {
@@ -68,8 +68,8 @@ fn a_manager_that_comes_back_ends_the_count() {
     }
 }
 
-/// A promotion that is confirmed and recorded is applied by the terminal write, and its publication is left to the next manager;
-/// a failover that was recorded during the run holds it. spec: PF-DUR-09, PF-PUB-03
+/// Without a manager, the terminal write applies a confirmed and recorded promotion and leaves publishing to the next
+/// manager; another failover recorded during the run causes a hold instead. spec: PF-DUR-09, PF-PUB-03
 #[test]
 fn a_confirmed_promotion_succeeds_without_a_manager() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -93,8 +93,8 @@ fn a_confirmed_promotion_succeeds_without_a_manager() {
     rivalled.assert_ended(Outcome::ManualRecoveryRequired, Reason::AuthorityChanged);
 }
 
-/// A run that owns nothing is never counted out: it waits for its manager and says which, once each, until it answers; a released
-/// run and an ended one need none. spec: PF-ADM-12, PF-DUR-09
+/// A run without the claim never times out on manager absence: an admitting run reports each wait reason once until the
+/// manager responds, and released or finished runs need no manager. spec: PF-ADM-12, PF-DUR-09
 #[test]
 fn a_run_without_the_claim_waits_for_its_manager() {
     let mut world = World::at_phase(Phase::Admitting);

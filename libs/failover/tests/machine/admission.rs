@@ -1,9 +1,9 @@
-//! Admission: validation, waits, deadlines, cooldowns, and what an earlier run left.
+//! Admission: validation, waits, deadlines, cooldowns, and state left by an earlier run.
 
 use bloodraven_failover::{Input, Refusal, planned};
 use bloodraven_types::annotation::{LAST_FAILOVER, PLANNED_FAILOVER, RECLONE_SITE};
+use bloodraven_types::enums::{DeferReason, OnCooldown, RecoveryState};
 use bloodraven_types::fact::UnfenceObstacle;
-use bloodraven_types::words::{DeferReason, OnCooldown, RecoveryState};
 use bloodraven_types::{
     Command, ConfigDuration, EventReason, Outcome, Phase, Reason, SiteRole, SiteState, WaitReason, Warning,
 };
@@ -14,7 +14,7 @@ fn not_started(reason: Reason) -> (Outcome, Option<Reason>) {
     (Outcome::NotStarted, Some(reason))
 }
 
-/// Only a candidate of the spec can be a target; that needs no status and is told at once, however unsettled authority is.
+/// A target that is not a candidate in the spec is rejected immediately, even if the status names no active site.
 /// spec: PF-ADM-01, PF-ADM-10, PF-ADM-15
 #[test]
 fn only_candidates_are_targets() {
@@ -35,7 +35,7 @@ fn only_candidates_are_targets() {
     }
 }
 
-/// Each refusal of the validation ends the run with its reason, at the request and at a later pass alike.
+/// Each validation failure ends the run with its own reason, whether found at the request or in a later pass.
 /// spec: PF-ADM-02, PF-ADM-03, PF-ADM-15
 #[test]
 fn each_refusal_ends_the_run_with_its_reason() {
@@ -82,7 +82,7 @@ fn each_refusal_ends_the_run_with_its_reason() {
     }
 }
 
-/// The refusals that the probes find end the run with the reason that they tell. spec: PF-ADM-02, PF-ADM-15
+/// A refusal reported by the probes ends the run with the reported reason. spec: PF-ADM-02, PF-ADM-15
 #[test]
 fn a_told_refusal_ends_the_run() {
     for reason in [
@@ -96,7 +96,7 @@ fn a_told_refusal_ends_the_run() {
     }
 }
 
-/// A target that became active while the request waited is told so. spec: PF-ADM-10, PF-ADM-15
+/// A request whose target became active while it waited ends with `AlreadyActive`. spec: PF-ADM-10, PF-ADM-15
 #[test]
 fn a_target_that_was_just_promoted_is_already_active() {
     let mut world = World::orders();
@@ -108,28 +108,28 @@ fn a_target_that_was_just_promoted_is_already_active() {
     assert_eq!(world.ending(), not_started(Reason::AlreadyActive));
 }
 
-/// While a failover is in flight nothing is validated: the request waits, and is judged once authority settles.
+/// While another failover is in flight, the request waits and is validated only once authority settles.
 /// spec: PF-ADM-10, PF-ADM-12
 #[test]
 fn unsettled_authority_is_waited_for() {
-    // The record is ahead of the status.
+    // The failover record is ahead of the status.
     let mut world = World::orders();
     groups::failed_over(&mut world.group, FRA, -60);
     groups::status_of(&mut world.group, PDX).state = SiteState::Unreachable;
     world.annotate(PDX);
     assert_eq!(world.run().admission.wait_reason, Some(WaitReason::AuthorityUnsettled));
-    // The next pass knows no more than the first: it goes on waiting, and is judged when the record is two minutes old.
+    // The request keeps waiting, and is validated when the record is two minutes old.
     world.tick_after(59);
     assert_eq!(world.run().admission.wait_reason, Some(WaitReason::AuthorityUnsettled));
     assert_eq!(world.run().admission.validation_time, None);
     world.tick_after(1);
     assert_eq!(world.ending(), not_started(Reason::TargetUnhealthy));
-    // The record is older than two minutes: it says nothing any more.
+    // A record older than two minutes no longer makes the request wait.
     let mut world = World::orders();
     groups::failed_over(&mut world.group, FRA, -400);
     world.annotate(PDX);
     assert_eq!(world.run().admission.wait_reason, None);
-    // A waiting run is unsettled by a record that is newer than itself.
+    // A record that is newer than the run makes the run wait again.
     groups::failed_over(&mut world.group, FRA, 10);
     world.tick_after(11);
     assert_eq!(world.run().admission.wait_reason, Some(WaitReason::AuthorityUnsettled));
@@ -139,8 +139,8 @@ fn unsettled_authority_is_waited_for() {
     assert_eq!(world.ending(), not_started(Reason::CooldownActive));
 }
 
-/// The admission deadline is two minutes from entering Admitting: a grant that comes then is no grant, and the end names the last wait
-/// reason. spec: PF-ADM-04
+/// Admission times out two minutes after entering `Admitting`, even if a grant arrives at the deadline, and the message
+/// names the last wait reason. spec: PF-ADM-04
 #[test]
 fn an_ungranted_request_ends_after_two_minutes() {
     let mut world = World::at_phase(Phase::Admitting);
@@ -162,8 +162,8 @@ fn an_ungranted_request_ends_after_two_minutes() {
     }
 }
 
-/// A grant is evidence of its moment: one that was held up is asked for again before anything is fenced, told once however often it happens,
-/// and a fresh one goes through. So is one from a clock that is ahead. spec: PF-ADM-11
+/// A grant that is stale, or comes from a clock that is ahead, is requested again before fencing and reported once; a
+/// fresh grant is accepted. spec: PF-ADM-11
 #[test]
 fn an_old_grant_is_asked_for_again() {
     for wrong in [-6, 6] {
@@ -185,8 +185,8 @@ fn an_old_grant_is_asked_for_again() {
     assert_eq!(older_release.phase(), Phase::Fencing);
 }
 
-/// A run that waits takes `endBlockers` over from a second request for the same target, which then goes as a copy; any other
-/// request beside it is refused as before. spec: X-BUSY-01, PF-REQ-06
+/// A waiting run adopts `endBlockers` from a second request for the same target, which is removed as a duplicate; once
+/// the run is fencing, such a request is rejected. spec: X-BUSY-01, PF-REQ-06
 #[test]
 fn a_waiting_run_stops_waiting_when_asked_again() {
     let mut world = World::at_phase(Phase::Admitting);
@@ -215,8 +215,8 @@ fn a_waiting_run_stops_waiting_when_asked_again() {
     );
 }
 
-/// Under Reject the cooldown ends the request, to the second, whether the status or only the annotations record the failover.
-/// spec: PF-ADM-05
+/// Under `Reject`, the cooldown rejects a request up to its last second, whether the failover is recorded in the status
+/// or only in the annotations. spec: PF-ADM-05
 #[test]
 fn a_cooldown_rejects() {
     for (seconds, rejected) in [(-299, true), (-300, false)] {
@@ -237,7 +237,8 @@ fn a_cooldown_rejects() {
     }
 }
 
-/// A refusal for a record whose time is in the future names the clock as the cause, and no other refusal does. spec: PF-ADM-05
+/// A cooldown rejection points to a wrong clock only if the failover record is dated well into the future.
+/// spec: PF-ADM-05
 #[test]
 fn a_record_from_the_future_names_the_clock() {
     for (seconds, is_named) in [(600, true), (1, false), (-100, false)] {
@@ -250,7 +251,8 @@ fn a_record_from_the_future_names_the_clock() {
     }
 }
 
-/// Under Defer the request waits for the cooldown's end and then has two minutes of its own. spec: PF-ADM-05, PF-OBS-03
+/// Under `Defer`, the request waits out the cooldown and then gets the full two minutes for admission.
+/// spec: PF-ADM-05, PF-OBS-03
 #[test]
 fn a_cooldown_defers() {
     let mut world = World::orders();
@@ -277,8 +279,8 @@ fn a_cooldown_defers() {
     assert!(matches!(world.command(), Command::ProbeGrant(_)));
 }
 
-/// A run that waited before its first validation and still has its annotation is deferred by a cooldown; one that was
-/// validated already, or has lost its annotation, ends. spec: PF-ADM-06
+/// A cooldown found while waiting defers a run only if it is not yet validated and still has its annotation; otherwise
+/// the run ends. spec: PF-ADM-06
 #[test]
 fn a_cooldown_found_while_waiting_defers_only_before_the_validation() {
     for (validated, annotated) in [(false, true), (true, true), (true, false), (false, false)] {
@@ -289,7 +291,7 @@ fn a_cooldown_found_while_waiting_defers_only_before_the_validation() {
         if annotated {
             world.write_request(PDX);
         } else {
-            // Another request takes its place, and is removed.
+            // Another request replaces the annotation and is removed.
             world.annotate(FRA);
         }
         world.group.status.active_site = Some(site(IAD));
@@ -309,7 +311,8 @@ fn a_cooldown_found_while_waiting_defers_only_before_the_validation() {
     }
 }
 
-/// A failover in flight moves a deferred run on to wait for it, with two minutes of its own. spec: PF-ADM-10
+/// A failover in flight moves a deferred run to `Admitting`, where it waits with a new two-minute deadline.
+/// spec: PF-ADM-10
 #[test]
 fn a_failover_in_flight_moves_a_deferred_run_on() {
     let mut world = World::at_phase(Phase::Deferred);
@@ -321,7 +324,7 @@ fn a_failover_in_flight_moves_a_deferred_run_on() {
     assert!(world.request_stands());
 }
 
-/// A wait is written, and told, only when its reason or its detail is another one. spec: PF-ADM-12 report: B28
+/// A wait is written and reported only when its reason or detail changes. spec: PF-ADM-12 report: B28
 #[test]
 fn a_wait_is_written_only_when_it_changes() {
     let mut world = World::at_phase(Phase::Admitting);
@@ -339,18 +342,9 @@ fn a_wait_is_written_only_when_it_changes() {
     world.tell(facts::waiting(WaitReason::PeerUnreadable, "something else"));
     assert_eq!(world.count(EventReason::PlannedFailoverAdmissionDelayed), 3);
     assert!(!EventReason::PlannedFailoverAdmissionDelayed.is_warning());
-
-    // Sessions, statements and seconds that change at each look are the same wait.
-    let mut world = World::at_phase(Phase::Admitting);
-    for second in 0..100 {
-        let detail = format!("FenceWouldBlock on \"iad\": session {second} of app: DELETE; blocked for {second}s");
-        world.tell(facts::waiting(WaitReason::FenceWouldBlock, &detail));
-    }
-    assert_eq!(world.count(EventReason::PlannedFailoverAdmissionDelayed), 1);
-    assert_eq!(world.run().revision, revision);
 }
 
-/// What the object says and what the probes say do not take turns on the record. spec: PF-ADM-12
+/// The recorded wait reason does not flap between a reason from the object and one from the probes. spec: PF-ADM-12
 #[test]
 fn two_reasons_to_wait_are_no_quarrel() {
     let mut world = World::at_phase(Phase::Admitting);
@@ -363,7 +357,7 @@ fn two_reasons_to_wait_are_no_quarrel() {
     assert_eq!(world.run().admission.wait_reason, Some(WaitReason::AuthorityUnsettled));
 }
 
-/// A target that was not observed yet is waited for. spec: PF-ADM-12
+/// A request waits until its target has been observed. spec: PF-ADM-12
 #[test]
 fn an_unobserved_target_is_waited_for() {
     let mut world = World::orders();
@@ -372,8 +366,7 @@ fn an_unobserved_target_is_waited_for() {
     assert_eq!(world.run().admission.wait_reason, Some(WaitReason::ManagerNotReady));
 }
 
-/// Without a validated run the topology manager is not asked for a grant, and a grant of an earlier wait only
-/// validates.
+/// Only a validated run asks the topology manager for a grant; a grant that arrives earlier only triggers validation.
 /// spec: PF-CLM-03, PF-ADM-03
 #[test]
 fn only_a_validated_run_asks_for_the_claim() {
@@ -387,7 +380,7 @@ fn only_a_validated_run_asks_for_the_claim() {
     assert!(matches!(world.command(), Command::ProbeGrant(_)));
 }
 
-/// A grant is judged against the object once more: what was not so when the probes ran counts. spec: PF-ADM-03
+/// A grant is rechecked against the object, so changes since the probes ran are taken into account. spec: PF-ADM-03
 #[test]
 fn a_grant_is_judged_against_the_object() {
     let mut world = World::at_phase(Phase::Admitting);
@@ -405,8 +398,8 @@ fn a_grant_is_judged_against_the_object() {
     assert!(world.run().fence.is_none());
 }
 
-/// While the last run's own fence has not healed a new request is refused by Event alone, and its block stays.
-/// spec: PF-ADM-16
+/// While the previous run's fence has not healed, a new request is rejected with only an Event, and the previous run's
+/// status is kept. spec: PF-ADM-16
 #[test]
 fn an_unhealed_fence_refuses_the_next_request() {
     let mut world = left_fenced();
@@ -423,8 +416,8 @@ fn an_unhealed_fence_refuses_the_next_request() {
     );
 }
 
-/// The fence has healed once the source or another primary is seen writable, or a failover was recorded after the run began; one that is not the run's is not waited for.
-/// spec: PF-ADM-16
+/// A request is admitted once the source or another primary is seen writable, a later failover is recorded, or the
+/// fence was not the previous run's. spec: PF-ADM-16
 #[test]
 fn a_healed_fence_refuses_nothing() {
     let mut opened = left_fenced();
@@ -457,14 +450,14 @@ fn left_fenced() -> World {
     world
 }
 
-/// A run binds the settings that stood when it was accepted: an edit of the spec changes nothing. spec: PF-SET-02
+/// A run keeps the settings in effect when it was accepted, even if the spec is edited. spec: PF-SET-02
 #[test]
 fn an_edit_of_the_spec_does_not_change_a_run() {
     let mut world = World::at_phase(Phase::Fencing);
     let settings = world.run().settings.clone();
     world.group.spec.planned_failover.max_lag_wait = ConfigDuration::seconds(1);
     world.group.spec.planned_failover.drain_timeout = ConfigDuration::seconds(1);
-    groups::with_cache(&mut world.group, bloodraven_types::words::OnSyncTimeout::Fail);
+    groups::with_cache(&mut world.group, bloodraven_types::enums::OnSyncTimeout::Fail);
     world.tell(facts::fenced());
     world.tell(facts::drained());
     assert_eq!(world.run().settings, settings);
@@ -480,7 +473,7 @@ fn an_edit_of_the_spec_does_not_change_a_run() {
     );
 }
 
-/// The public judgement says the same as the machine does.
+/// The public `validate` function applies the state machine's validation rules.
 #[test]
 fn validate_is_the_machines_own_judgement() {
     let mut group = groups::orders();
@@ -498,7 +491,7 @@ fn validate_is_the_machines_own_judgement() {
     );
 }
 
-/// A tick without a run, and a request whose annotation is gone, do nothing.
+/// A tick without a run, or a request whose annotation was removed, changes nothing.
 #[test]
 fn nothing_comes_of_nothing() {
     let mut world = World::orders();

@@ -1,7 +1,7 @@
-//! Authority that moves while a run holds the claim.
+//! Authority changes while a run holds the claim.
 
-use bloodraven_failover::claim::{NotLive, check_claimed};
-use bloodraven_failover::history;
+use bloodraven_failover::ownership::claim::{NotLive, check_claimed};
+use bloodraven_failover::status::history;
 use bloodraven_types::annotation::{LAST_FAILOVER, LAST_FAILOVER_TARGET};
 use bloodraven_types::fact::PromotionReach::NothingWritten;
 use bloodraven_types::{Outcome, Phase, Reason};
@@ -13,7 +13,7 @@ fn another_program_recorded_a_failover(world: &mut World) {
     world.touch();
 }
 
-/// A failover recorded beside the run stops every statement at once, before the status writer has looked.
+/// A failover recorded by another controller blocks all statements immediately, before the status writer reacts.
 /// spec: PF-CLM-04, PF-CLM-05
 #[test]
 fn no_statement_is_sent_after_authority_moved() {
@@ -35,7 +35,7 @@ fn no_statement_is_sent_after_authority_moved() {
     }
 }
 
-/// Before the promotion's intent such a run goes back, and its fence is no longer its own to clear.
+/// If authority changes before the promotion intent, the run rolls back and may no longer lift the fence.
 /// spec: PF-CLM-05, PF-RBK-06
 #[test]
 fn before_the_promotion_the_run_goes_back() {
@@ -66,7 +66,8 @@ fn before_the_promotion_the_run_goes_back() {
     }
 }
 
-/// After the promotion's intent the result cannot be explained, and it is held. spec: PF-CLM-05, PF-PRO-09
+/// If authority changes after the promotion intent, the run ends with `ManualRecoveryRequired`.
+/// spec: PF-CLM-05, PF-PRO-09
 #[test]
 fn after_the_intent_it_is_held() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -80,7 +81,8 @@ fn after_the_intent_it_is_held() {
     );
 }
 
-/// The run's own record is no foreign one; a foreign one in its place, before the release, is. spec: PF-CLM-05, PF-CLM-06
+/// The run's own failover record is not an authority change, but a foreign record that replaces it before the release
+/// is. spec: PF-CLM-05, PF-CLM-06
 #[test]
 fn the_own_record_is_no_foreign_one() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -93,8 +95,8 @@ fn the_own_record_is_no_foreign_one() {
     world.assert_ended(Outcome::ManualRecoveryRequired, Reason::AuthorityChanged);
 }
 
-/// A run that goes back already and has looked at the target leaves it alone from then on; one that has not cannot explain what
-/// it left there. spec: PF-CLM-05, PF-PRO-09
+/// After an authority change, a rollback that has already checked the target leaves it alone, and one that has not
+/// requires manual recovery. spec: PF-CLM-05, PF-PRO-09
 #[test]
 fn a_run_that_goes_back_leaves_the_target_alone() {
     let going_back = || {
@@ -118,7 +120,7 @@ fn a_run_that_goes_back_leaves_the_target_alone() {
     world.assert_ended(Outcome::ManualRecoveryRequired, Reason::AuthorityChanged);
 }
 
-/// A site that is removed before a way back has looked at the target leaves the promotion unconfirmed. spec: PF-CLM-07
+/// Removing the target site before the rollback has checked it leaves the promotion unconfirmed. spec: PF-CLM-07
 #[test]
 fn an_unlooked_target_is_unconfirmed() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -133,8 +135,8 @@ fn an_unlooked_target_is_unconfirmed() {
     looked_at.assert_ended(Outcome::SourceLeftFenced, Reason::UnknownSite);
 }
 
-/// An invalid copy beside the unchanged valid one is no change; with no valid copy left the check fails closed.
-/// spec: PF-CLM-05
+/// An invalid copy of the failover record is ignored while the valid copy is unchanged; with no valid copy, the check
+/// fails closed. spec: PF-CLM-05
 #[test]
 fn an_invalid_copy_beside_a_valid_one_is_no_change() {
     let fencing = || {
@@ -159,7 +161,7 @@ fn an_invalid_copy_beside_a_valid_one_is_no_change() {
     assert_eq!(world.phase(), Phase::RollingBack, "the record is gone");
 }
 
-/// A record written with a fraction of a second is the same record when it is read again. spec: PF-CLM-05
+/// A failover record with fractional seconds still matches after a serialization round trip. spec: PF-CLM-05
 #[test]
 fn a_fraction_of_a_second_is_no_change() {
     let mut world = World::orders();

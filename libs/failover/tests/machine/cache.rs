@@ -1,13 +1,13 @@
-//! The cache's part of a run, as far as the record decides it.
+//! The cache phases of a run, as decided from the record.
 
+use bloodraven_types::enums::OnSyncTimeout::{Fail, Proceed};
 use bloodraven_types::record::{OffsetState, Sessions, TakeoverMethod};
-use bloodraven_types::words::OnSyncTimeout::{Fail, Proceed};
 use bloodraven_types::{Command, ConfigDuration, Outcome, Phase, Reason, StepState, Warning};
 use std::time::Duration;
 
 use crate::kit::{World, at, facts, server};
 
-fn syncing(policy: bloodraven_types::words::OnSyncTimeout) -> World {
+fn syncing(policy: bloodraven_types::enums::OnSyncTimeout) -> World {
     let mut world = World::with_cache(policy);
     world.annotate("pdx");
     world.tell_all([facts::granted(), facts::fenced(), facts::drained(), facts::caught_up()]);
@@ -15,7 +15,7 @@ fn syncing(policy: bloodraven_types::words::OnSyncTimeout) -> World {
     world
 }
 
-fn taking_over(policy: bloodraven_types::words::OnSyncTimeout) -> World {
+fn taking_over(policy: bloodraven_types::enums::OnSyncTimeout) -> World {
     let mut world = syncing(policy);
     world.tell(facts::cache_offset(Some(81_723)));
     world.tell(facts::cache_synced(81_723));
@@ -23,7 +23,7 @@ fn taking_over(policy: bloodraven_types::words::OnSyncTimeout) -> World {
     world
 }
 
-/// The offset is on the record before the target is waited for, and the takeover is announced before it is asked for.
+/// The source offset is recorded before the wait for the target, and the takeover intent before the takeover command.
 /// spec: PF-DFY-01, PF-DFY-03
 #[test]
 fn a_cache_that_follows_is_taken_over() {
@@ -62,7 +62,8 @@ fn a_cache_that_follows_is_taken_over() {
     assert_eq!(run.promotion.as_ref().unwrap().target_server_uuid, server("pdx"));
 }
 
-/// The takeover's timeout is one second more than the target needed to catch up, up to `maxSyncWait` rounded up. spec: PF-DFY-03
+/// The takeover's timeout is one second more than the target needed to catch up, up to `maxSyncWait` rounded up.
+/// spec: PF-DFY-03
 #[test]
 fn the_takeovers_timeout_is_rounded_up() {
     for (milliseconds, waited, seconds) in [
@@ -83,7 +84,7 @@ fn the_takeovers_timeout_is_rounded_up() {
     }
 }
 
-/// A run that admission let go without its cache has no cache phases, and reports no loss. spec: X-CCH-02
+/// A run admitted with its cache skipped has no cache phases and reports no session loss. spec: X-CCH-02
 #[test]
 fn a_skipped_cache_is_not_waited_for() {
     let mut world = World::with_cache(Proceed);
@@ -114,7 +115,7 @@ fn without_a_cache_there_are_no_cache_phases() {
     assert_eq!(world.run().settings.dragonfly, None);
 }
 
-/// An offset that cannot be read is a sync that cannot be proven. spec: PF-DFY-02, PF-DFY-08
+/// An unreadable source offset counts as a failed sync, and is no evidence of lost sessions. spec: PF-DFY-02, PF-DFY-08
 #[test]
 fn an_offset_that_cannot_be_read_is_no_sync() {
     let mut world = syncing(Proceed);
@@ -124,14 +125,14 @@ fn an_offset_that_cannot_be_read_is_no_sync() {
     assert_eq!(dragonfly.source_offset_state, Some(OffsetState::Unavailable));
     assert_eq!(
         (dragonfly.sessions, dragonfly.reason),
-        (Some(Sessions::Lost), Some(Reason::DragonflySyncTimeout))
+        (None, Some(Reason::DragonflySyncTimeout))
     );
     let mut world = syncing(Fail);
     world.tell(facts::cache_offset(None));
     assert_eq!(world.turned_back_for(), Reason::DragonflySyncTimeout);
 }
 
-/// Only the recorded offset counts as synced.
+/// The cache is synced only once the target reaches the recorded offset.
 #[test]
 fn a_sync_without_the_recorded_offset_is_none() {
     let mut world = syncing(Proceed);
@@ -145,7 +146,7 @@ fn a_sync_without_the_recorded_offset_is_none() {
     assert_eq!(dragonfly.source_offset, Some(81_723), "the first one stays");
 }
 
-/// Whatever fails of the cache: Proceed promotes MySQL and says that the sessions are lost, Fail goes back.
+/// On any cache failure, `Proceed` promotes MySQL and reports the sessions as lost, while `Fail` rolls back.
 /// spec: PF-DFY-08
 #[test]
 fn the_policy_decides_when_the_cache_fails() {
@@ -162,7 +163,7 @@ fn the_policy_decides_when_the_cache_fails() {
     for cause in [told, late] {
         for (begin, reason) in [
             (
-                syncing as fn(bloodraven_types::words::OnSyncTimeout) -> World,
+                syncing as fn(bloodraven_types::enums::OnSyncTimeout) -> World,
                 Reason::DragonflySyncTimeout,
             ),
             (taking_over, Reason::DragonflyPromotionFailed),
@@ -193,8 +194,8 @@ fn the_policy_decides_when_the_cache_fails() {
     }
 }
 
-/// The takeover's phase ends at forty seconds, the budget and the reply's twelve from its intent, not before.
-/// spec: PF-DFY-07
+/// The takeover phase times out no earlier than 40 seconds, plus the budget, plus 12 seconds for the reply, after its
+/// intent. spec: PF-DFY-07
 #[test]
 fn the_takeover_has_its_time() {
     let mut world = taking_over(Proceed);
@@ -208,8 +209,8 @@ fn the_takeover_has_its_time() {
     );
 }
 
-/// A takeover whose success is on the record is never asked for again and never becomes a failure: a process killed right
-/// after that write goes on to the promotion. spec: PF-DFY-04, PF-DUR-12
+/// A takeover recorded as successful is never repeated or turned into a failure, so a process killed right after that
+/// write continues with the promotion. spec: PF-DFY-04, PF-DUR-12
 #[test]
 fn a_recorded_takeover_is_final() {
     for late in [
@@ -229,7 +230,7 @@ fn a_recorded_takeover_is_final() {
     }
 }
 
-/// A cache that moved while MySQL did not is a warning of the end, and none of a success. spec: PF-DFY-09
+/// A run that moved the cache but not MySQL ends with a warning; a successful run has none. spec: PF-DFY-09
 #[test]
 fn a_cache_that_moved_alone_is_a_warning() {
     use bloodraven_types::fact::PromotionReach::{MayBeWritable, NothingWritten};
@@ -256,7 +257,7 @@ fn a_cache_that_moved_alone_is_a_warning() {
     assert_eq!(world.warnings(), []);
 }
 
-/// What the caches' phases say: an event and a sample for each way in which they can end. spec: PF-DFY-10
+/// Each outcome of the cache phases emits its Event and one metric sample. spec: PF-DFY-10
 #[test]
 fn the_caches_part_is_told_once() {
     use bloodraven_failover::Effect;
@@ -298,8 +299,8 @@ fn the_caches_part_is_told_once() {
     }
 }
 
-/// A source whose offset the target has at the first look needs no write of its own for the capture, and the record says
-/// how the engine takes over. spec: PF-DFY-01, X-VK-01
+/// If the target already has the source's offset at the first probe, one write records the offset, the sync and the
+/// takeover method. spec: PF-DFY-01, X-VK-01
 #[test]
 fn a_capture_that_is_reached_at_once_is_one_write() {
     use bloodraven_types::Fact;

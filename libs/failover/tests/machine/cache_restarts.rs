@@ -1,11 +1,11 @@
-//! Caches that restart: which one is the master afterwards, what is attached, and what is reported.
+//! Cache restarts: which cache is the master afterwards, which caches are attached, and which Events are emitted.
 
-use bloodraven_failover::cache_topology::CacheLook::{self, Gone, Loading};
-use bloodraven_failover::cache_topology::{CacheAction, LeadCause, Pairing, pairing, to_compare};
-use bloodraven_failover::summary;
+use bloodraven_failover::cache_topology::CacheProbe::{self, Gone, Loading};
+use bloodraven_failover::cache_topology::{CacheAction, CachePromotionCause, Pairing, pairing, sites_to_compare};
+use bloodraven_failover::status::summary;
 use bloodraven_types::EventReason::{DragonflyReplicaUnprotected, DragonflySessionsLost, DragonflyStaleMasterDetected};
 use bloodraven_types::cache::CacheObstacleKind::{AtTarget, Lasting, Temporary};
-use bloodraven_types::cache::CachePhase;
+use bloodraven_types::cache::{CacheEngine, CachePhase};
 use bloodraven_types::group::CACHE_READY_CONDITION;
 use bloodraven_types::{Reason, RunId};
 
@@ -13,7 +13,7 @@ use crate::kit::caches::{Caches, followed, lead, master, reasons, replica, resta
 use crate::kit::{FRA, IAD, PDX, facts, groups, site};
 
 /// The master has restarted, and its replicas have kept their data.
-fn after_restart(look: CacheLook) -> Caches {
+fn after_restart(look: CacheProbe) -> Caches {
     let kept = || replica(IAD, false, "one", 100);
     Caches::settled()
         .is(IAD, restarted(look))
@@ -21,7 +21,8 @@ fn after_restart(look: CacheLook) -> Caches {
         .is(FRA, kept())
 }
 
-/// The sampled keys decide whether a restarted master keeps its role, never its offset or its number of keys. spec: X-CCH-01; report: B66
+/// The sampled keys decide whether a restarted master keeps its role, never its offset or its number of keys.
+/// spec: X-CCH-01; report: B66
 #[test]
 fn a_restarted_master_is_judged_by_its_keys() {
     let sampled = |keys, offset, has_keys| {
@@ -31,7 +32,7 @@ fn a_restarted_master_is_judged_by_its_keys() {
     };
     let mut complete = after_restart(sampled(9, 0, true));
     assert_eq!(
-        to_compare(&complete.group, &complete.looks, complete.now()),
+        sites_to_compare(&complete.group, &complete.looks, complete.now()),
         Some((site(IAD), site(PDX)))
     );
     let plan = complete.look();
@@ -43,10 +44,10 @@ fn a_restarted_master_is_judged_by_its_keys() {
     );
 
     let plan = after_restart(sampled(50, 900, false)).look();
-    assert_eq!(plan.action, lead(IAD, PDX, LeadCause::Rewound));
+    assert_eq!(plan.action, lead(IAD, PDX, CachePromotionCause::Rewound));
 }
 
-/// A master that is down gets no traffic, so that nothing is written to it if it restarts without its data. report: B66
+/// A master that is down gets no traffic, so that no client writes to it if it restarts empty. report: B66
 #[test]
 fn a_master_that_is_down_loses_its_traffic() {
     assert_eq!(Caches::traffic(&after_restart(Gone).look()), Vec::<&str>::new());
@@ -54,8 +55,8 @@ fn a_master_that_is_down_loses_its_traffic() {
     assert_eq!(Caches::traffic(&refused_to_us_alone), [IAD]);
 }
 
-/// A superseded master is disconnected from its clients and attached at once, however much they have written to it, and never
-/// replaces the new master. spec: X-CCH-01; report: B67
+/// A superseded master is disconnected from its clients and attached immediately, however much they wrote to it, and
+/// never replaces the new master. spec: X-CCH-01; report: B67
 #[test]
 fn a_superseded_master_is_attached() {
     let superseded = || {
@@ -76,8 +77,8 @@ fn a_superseded_master_is_attached() {
     assert_eq!(plan.action, None, "an empty master erases nothing");
 }
 
-/// The target of an unconfirmed takeover is the master if the source has ended, and is attached again if the source went on.
-/// spec: PF-DFY-04; report: B65
+/// The target of an unconfirmed takeover is the master if the source exited, and is reattached if the source kept
+/// running. spec: PF-DFY-04; report: B65
 #[test]
 fn an_unconfirmed_takeover_is_settled() {
     let unconfirmed = || {
@@ -90,8 +91,8 @@ fn an_unconfirmed_takeover_is_settled() {
     assert_eq!(followed(&unconfirmed().looks(2)), Some(IAD));
 }
 
-/// When all caches restart as masters, the recorded one keeps its role, unless it has lost most of its data or does not return.
-/// spec: X-CCH-01
+/// When all caches restart as masters, the recorded master keeps its role, unless it lost most of its data or does not
+/// return. spec: X-CCH-01
 #[test]
 fn caches_that_all_restart_get_one_master() {
     let all = |at_master| {
@@ -105,8 +106,11 @@ fn caches_that_all_restart_get_one_master() {
         (Caches::traffic(&plan), followed(&plan), reasons(&plan)),
         (vec![IAD], Some(IAD), vec![])
     );
-    assert_eq!(all(master(1, "a", 0)).look().action, lead(IAD, PDX, LeadCause::Rewound));
-    assert_eq!(all(Gone).looks(30).action, lead(IAD, PDX, LeadCause::Gone));
+    assert_eq!(
+        all(master(1, "a", 0)).look().action,
+        lead(IAD, PDX, CachePromotionCause::Rewound)
+    );
+    assert_eq!(all(Gone).looks(30).action, lead(IAD, PDX, CachePromotionCause::Gone));
 
     let mut far_more = Caches::settled().is(PDX, restarted(master(21, "b", 0)));
     let plan = far_more.look();
@@ -121,11 +125,11 @@ fn caches_that_all_restart_get_one_master() {
 fn a_replica_of_the_previous_master_is_promoted() {
     let caches = Caches::settled().moved_by(facts::cache_taken_over()).is(PDX, Gone);
     let mut caches = caches.is(IAD, replica(PDX, false, "one", 100));
-    assert_eq!(caches.looks(3).action, lead(PDX, IAD, LeadCause::Gone));
+    assert_eq!(caches.looks(3).action, lead(PDX, IAD, CachePromotionCause::Gone));
 }
 
-/// Replicas that have copied an empty master are reported once, with the loss; those that follow a complete one lose nothing.
-/// spec: X-CCH-03; report: B66
+/// Session loss is reported once if the replicas copied an empty master, and not if they follow a master that kept its
+/// data. spec: X-CCH-03; report: B66
 #[test]
 fn a_loss_is_reported_on_evidence() {
     for (keys, is_lost) in [(0, true), (10, false)] {
@@ -142,7 +146,8 @@ fn a_loss_is_reported_on_evidence() {
     }
 }
 
-/// Before the fence, a target is linked, can be attached, is worth waiting for, or is not. spec: X-CCH-02
+/// Before the fence, a target is classified as linked, attachable, or blocked by a temporary or lasting obstacle.
+/// spec: X-CCH-02
 #[test]
 fn obstacles_are_told_apart() {
     let judge = |caches: &Caches, source, target| {
@@ -192,7 +197,7 @@ fn obstacles_are_told_apart() {
     assert_eq!(kind(judge(&moved, PDX, IAD)), Some(Lasting));
 }
 
-/// `CacheReady` becomes false when the caches fail during a hold, although nothing is repaired then. spec: X-CCH-03
+/// `CacheReady` becomes false when the caches fail during a hold, although the hold suspends repairs. spec: X-CCH-03
 #[test]
 fn the_condition_is_not_frozen_by_a_hold() {
     let condition = |caches: &mut Caches| {
@@ -206,4 +211,26 @@ fn the_condition_is_not_frozen_by_a_hold() {
     caches.group.status.planned_failover_hold = Some(groups::hold(RunId::new(uuid::Uuid::from_u128(5))));
     assert_eq!(condition(&mut caches), "True Replicating");
     assert_eq!(condition(&mut caches.is(IAD, Gone)), "False NoMaster");
+}
+
+/// A master that only the controller cannot reach, or that refuses its password, stays behind the Service. report: B65
+#[test]
+fn an_unreadable_master_keeps_its_clients() {
+    for look in [silent(), CacheProbe::Refused("WRONGPASS".to_owned())] {
+        assert_eq!(Caches::traffic(&Caches::settled().is(IAD, look).looks(5)), [IAD]);
+    }
+}
+
+/// The status is degraded, with the cause, when a cache has another engine or cannot be attached for a minute.
+#[test]
+fn a_cache_that_cannot_replicate_degrades_the_status() {
+    let other_engine = with(replica(IAD, true, "one", 100), |seen| {
+        seen.observation.engine = CacheEngine::Redis
+    });
+    for (look, cause) in [(other_engine, "engine"), (restarted(master(0, "b", 0)), "password")] {
+        let mut caches = Caches::settled().is(PDX, look);
+        let status = (0..40).map(|_| caches.look().status).last().unwrap();
+        assert_eq!(status.phase, CachePhase::Degraded, "{status:?}");
+        assert!(status.message.contains(cause), "{status:?}");
+    }
 }

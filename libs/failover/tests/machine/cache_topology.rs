@@ -1,7 +1,7 @@
-//! The caches beside the runs: who leads, what is attached, and what is never set free.
+//! Cache topology outside runs: choosing the master, attaching replicas, and protecting data.
 
-use bloodraven_failover::cache_topology::CacheLook::{Gone, Loading, Refused};
-use bloodraven_failover::cache_topology::{CacheAction, CachePlan, LeadCause};
+use bloodraven_failover::cache_topology::CacheProbe::{Gone, Loading, Refused};
+use bloodraven_failover::cache_topology::{CacheAction, CachePlan, CachePromotionCause};
 use bloodraven_types::cache::{CachePhase, CachePromotion, CacheSiteRole};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::record::TakeoverMethod;
@@ -10,7 +10,7 @@ use bloodraven_types::{EventReason, Group, Phase, Reason, RunId, StepState};
 use crate::kit::caches::{Caches, followed, lead, master, reasons, replica, restarted, silent, with, with_keys};
 use crate::kit::{FRA, IAD, PDX, World, facts, groups, site};
 
-/// One leads, the others follow, the Service leads to the one, and nothing is done.
+/// With one master, attached replicas and the Service pointing to the master, no action is taken.
 #[test]
 fn a_sound_group_is_left_alone() {
     let plan = Caches::new().rests(CachePhase::Ready);
@@ -20,7 +20,7 @@ fn a_sound_group_is_left_alone() {
     assert!(plan.events.is_empty() && plan.cut.is_empty());
 }
 
-/// Fresh caches, all of them masters and empty: that of the primary's site leads and the others are attached.
+/// If all caches are empty masters, the cache at the primary's site stays master and the others are attached.
 #[test]
 fn fresh_caches_are_attached() {
     let fresh = |history| master(0, history, 0);
@@ -35,8 +35,8 @@ fn fresh_caches_are_attached() {
     assert_eq!(followed(&plan), Some(IAD));
 }
 
-/// An empty master is no leader for replicas that still hold what another master had, also where it is not on record who led: they would be wiped.
-/// report: B66
+/// An empty master is not chosen while replicas hold another master's data, even with no master on record, because the
+/// replicas would be wiped. report: B66
 #[test]
 fn an_empty_master_wipes_no_data() {
     for pdx in [replica(FRA, false, "one", 90), master(0, "b", 0)] {
@@ -55,7 +55,7 @@ fn an_empty_master_wipes_no_data() {
     }
 }
 
-/// A replica that lost its master, or follows another one, is attached again. spec: PF-TOP-08
+/// A replica that lost its master, or follows another one, is reattached. spec: PF-TOP-08
 #[test]
 fn replicas_are_attached_again() {
     for look in [replica(PDX, true, "other", 3), replica(IAD, false, "one", 90)] {
@@ -67,7 +67,7 @@ fn replicas_are_attached_again() {
     }
 }
 
-/// After a switch the new master is taken for granted: its old one follows, or is gone, and its clients are cut.
+/// After a switchover, traffic moves to the new master and the old master's clients are disconnected.
 /// spec: PF-TOP-08, report: B67
 #[test]
 fn a_switch_is_followed() {
@@ -81,7 +81,7 @@ fn a_switch_is_followed() {
     assert_eq!(Caches::traffic(&plan), [PDX]);
     assert_eq!(plan.cut, [site(IAD)]);
     let plan = caches.look();
-    // The other one still follows the old master, and is told.
+    // The third cache still follows the old master and is repointed.
     assert!(matches!(plan.action, Some(CacheAction::Follow { site: attached, .. }) if attached == site(FRA)));
     let cuts: Vec<usize> = (0..3).map(|_| caches.look().cut.len()).collect();
     assert_eq!(
@@ -91,24 +91,28 @@ fn a_switch_is_followed() {
     );
 }
 
-/// A lost master is replaced by a site that may be promoted, and MySQL stays: one whose process is gone once that has lasted, one that
-/// is silent once MySQL's role has left its site by a failover on the record, and one that comes back with less than its replica has at
-/// once, since it is another process. spec: PF-TOP-08 report: B66
+/// A lost master is replaced by a promotable site without moving MySQL. An exited master is replaced after a debounce,
+/// an unresponsive one after a recorded MySQL failover away from its site, and one that restarts with less data than
+/// its replica immediately. spec: PF-TOP-08 report: B66
 #[test]
 fn a_lost_master_is_replaced() {
     let left = |look, offset| {
-        // A disaster recovery site is never promoted, however much it has.
+        // A disaster recovery site is never promoted, even if it has the most data.
         let caches = Caches::new().is(IAD, look).is(PDX, replica(IAD, false, "one", offset));
         caches.is(FRA, replica(IAD, false, "one", 100))
     };
     for (mut caches, looks, cause) in [
-        (left(Gone, 90), 3, LeadCause::Gone),
-        (Caches::new().mysql_moved().is(IAD, silent()), 3, LeadCause::SiteFenced),
-        (left(master(0, "fresh", 0), 100), 1, LeadCause::Rewound),
+        (left(Gone, 90), 3, CachePromotionCause::Gone),
+        (
+            Caches::new().mysql_moved().is(IAD, silent()),
+            3,
+            CachePromotionCause::SiteFenced,
+        ),
+        (left(master(0, "fresh", 0), 100), 1, CachePromotionCause::Rewound),
     ] {
         let plan = caches.looks(looks);
         assert_eq!(plan.action, lead(IAD, PDX, cause));
-        if cause != LeadCause::SiteFenced {
+        if cause != CachePromotionCause::SiteFenced {
             assert_eq!(
                 Caches::traffic(&plan),
                 Vec::<&str>::new(),
@@ -116,7 +120,7 @@ fn a_lost_master_is_replaced() {
             );
         }
     }
-    // Then the one that came back empty is attached to it.
+    // The cache that restarted empty is then attached to the new master.
     let mut caches = left(master(0, "fresh", 0), 100).is(PDX, master(10, "two", 100));
     caches.known(PDX, None);
     let plan = caches.looks(2);
@@ -124,10 +128,16 @@ fn a_lost_master_is_replaced() {
     assert_eq!(followed(&plan), Some(PDX));
 }
 
-/// Silence is no death: a cache that may live and serve keeps the role, however long, and people are told once. report: B65
+/// An unresponsive master may still be serving clients, so it keeps its role indefinitely and one Event is emitted.
+/// report: B65
 #[test]
 fn a_silent_master_keeps_the_role() {
-    for look in [silent(), Loading, Refused("NOAUTH".to_owned())] {
+    // One that is loading refuses commands, and may have restarted with old data, so it gets no clients.
+    for (look, served) in [
+        (silent(), &[IAD][..]),
+        (Loading, &[]),
+        (Refused("NOAUTH".to_owned()), &[IAD]),
+    ] {
         let mut caches = Caches::new().is(IAD, look);
         let mut told = 0;
         for _ in 0..100 {
@@ -138,13 +148,14 @@ fn a_silent_master_keeps_the_role() {
                 .iter()
                 .filter(|(reason, _)| *reason == EventReason::DragonflyPromotionDeferred);
             told += deferred.count();
-            assert_eq!(Caches::traffic(&plan), [IAD]);
+            assert_eq!(Caches::traffic(&plan), served);
         }
         assert_eq!(told, 1);
     }
 }
 
-/// After a MySQL emergency a living cache is moved by a short takeover, which is repeated less and less often. spec: PF-TOP-08
+/// After an emergency failover of MySQL, a running cache is moved by a short takeover, retried with backoff.
+/// spec: PF-TOP-08
 #[test]
 fn the_cache_follows_the_primary() {
     let mut caches = Caches::new().mysql_moved();
@@ -169,19 +180,19 @@ fn the_cache_follows_the_primary() {
     }
 }
 
-/// A cache that a planned failover left behind follows the primary, once the failed takeover cannot be under way any more.
+/// A cache left behind by a planned failover follows the primary once the failed takeover can no longer be in progress.
 /// spec: PF-DFY-04, PF-TOP-08
 #[test]
 fn what_a_run_left_behind_follows_later() {
     let mut caches = Caches::settled().moved_by(facts::cache_failed(Reason::DragonflyPromotionFailed));
     let plan = caches.rests(CachePhase::Ready);
-    assert!(plan.status.message.contains("is tried again at"), "{plan:?}");
+    assert!(plan.status.message.contains("will be retried at"), "{plan:?}");
     let action = (0..20).find_map(|_| caches.look().action);
     assert!(matches!(action, Some(CacheAction::TakeOver { .. })), "{action:?}");
 }
 
-/// No cache copies the emptiness of a master that took over, died and is back empty over what the others have of the history before, which is all
-/// that is left; and no client is led back to old data. report: B66
+/// If a new master restarts empty, replicas that hold the only remaining data are not attached to it, and clients are
+/// not routed back to stale data. report: B66
 #[test]
 fn an_empty_master_wipes_no_earlier_history() {
     let fresh = || master(0, "fresh", 0);
@@ -197,11 +208,13 @@ fn an_empty_master_wipes_no_earlier_history() {
         .is(IAD, restarted(master(4, "old", 40)))
         .is(PDX, restarted(fresh()));
     caches = caches.is(FRA, replica(IAD, false, "one", 100));
-    assert_eq!(Caches::traffic(&caches.waits_for_a_human()), [PDX]);
+    // New sessions on the empty master would make it look like the one to keep.
+    assert_eq!(Caches::traffic(&caches.waits_for_a_human()), Vec::<&str>::new());
 }
 
-/// An old master that is back, empty, before the first look since the takeover: the cache that took over leads, whether the run's record says so or
-/// only its data. A site that is never promoted does not lead however much it has. report: B66
+/// If the old master restarts empty before the first probe after a takeover, the cache that took over stays master,
+/// whether the run's record or only its data shows the takeover. A non-promotable site never becomes master.
+/// report: B66
 #[test]
 fn an_old_master_that_is_back_at_once_changes_nothing() {
     let old = replica(IAD, false, "one", 100);
@@ -218,7 +231,7 @@ fn an_old_master_that_is_back_at_once_changes_nothing() {
     assert_eq!(by_the_record.look().status.active_site, Some(site(PDX)));
 }
 
-/// A restart that lost nothing that a replica has is only a restart.
+/// A master that restarts with all the data its replicas have keeps its role.
 #[test]
 fn a_restart_with_nothing_to_lose_is_followed() {
     let follows = || replica(IAD, true, "fresh", 200);
@@ -231,7 +244,8 @@ fn a_restart_with_nothing_to_lose_is_followed() {
     assert_eq!(plan.status.master_replication_id.as_deref(), Some("fresh"));
 }
 
-/// A second master with data is left to people: told once, its clients cut, no traffic, and its data stays.
+/// A second master with data is left to an administrator: it is reported once, loses its clients and traffic, and keeps
+/// its data.
 #[test]
 fn a_stale_master_is_left_to_people() {
     let mut caches = Caches::settled().is(PDX, master(4, "old", 40));
@@ -255,7 +269,8 @@ fn a_stale_master_is_left_to_people() {
     assert_eq!(Caches::traffic(&caches.look()), [PDX], "an administrator may choose it");
 }
 
-/// While a run, a hold or another actor owns the group, nothing is done and no label is touched. spec: PF-HLD-02, PF-CLM-02
+/// While a run, a hold or another actor owns the group, no action is taken and no label changes.
+/// spec: PF-HLD-02, PF-CLM-02
 #[test]
 fn nothing_is_done_while_a_run_or_another_program_owns_the_group() {
     type Own = fn(&mut Group);
@@ -271,19 +286,19 @@ fn nothing_is_done_while_a_run_or_another_program_owns_the_group() {
             let plan = caches.look();
             assert_eq!((plan.action, plan.labels), (None, None));
         }
-        // Once it is free again the waiting begins anew.
+        // The debounce restarts once the group is free.
         let status = &mut caches.group.status;
         (status.planned_failover, status.planned_failover_hold, status.claim) = (None, None, None);
         assert!(matches!(caches.looks(3).action, None | Some(CacheAction::Lead { .. })));
     }
 }
 
-/// A cache that has not come back a minute after the switch is named once, with what is to be done about it: one that says that
-/// it is loading may be stuck in its takeover for ever. report: B65
+/// A cache that has not rejoined after a switchover is reported once, with the fix. A cache that reports loading may be
+/// permanently stuck in a takeover. report: B65
 #[test]
 fn a_cache_that_does_not_come_back_is_named() {
     for (look, advice) in [
-        (Loading, "stuck in its takeover, so restart it"),
+        (Loading, "stuck in a takeover, so restart it"),
         (Gone, "start it"),
         (silent(), "restart it"),
         (replica(PDX, false, "two", 90), "password"),
@@ -310,7 +325,7 @@ fn a_cache_that_does_not_come_back_is_named() {
     }
 }
 
-/// An engine that is too old is named, and nothing is changed on caches that another program manages. spec: X-CCH-03
+/// An outdated engine is reported, and caches that another tool manages are left unchanged. spec: X-CCH-03
 #[test]
 fn caches_that_cannot_be_managed_are_degraded() {
     let old = with(replica(IAD, true, "one", 100), |seen| {
@@ -330,16 +345,17 @@ fn caches_that_cannot_be_managed_are_degraded() {
     assert_eq!(reasons(&plan), []);
 }
 
-/// A replica of a replica has the master's data and cannot take over, so it is attached to the master. spec: X-VK-01
+/// A replica of a replica has the master's data but cannot take over, so it is attached directly to the master.
+/// spec: X-VK-01
 #[test]
 fn a_chain_is_flattened() {
     let mut caches = Caches::new().is(FRA, replica(PDX, true, "one", 100));
     assert_eq!(followed(&caches.looks(2)), Some(IAD));
 }
 
-/// The role moved from `iad` to `pdx`, whose cache was then started again as it was first configured, following `iad`: each follows another
-/// one. That with the most of the last master's history leads once this has lasted, and never while one of them may be a master or have one
-/// elsewhere. spec: X-CCH-01
+/// If all caches are replicas (here the new master `pdx` restarted with its initial configuration and follows `iad`),
+/// the one with the most of the last master's history is promoted after a debounce, but never while any cache may be a
+/// master or follow an external one. spec: X-CCH-01
 #[test]
 fn a_ring_of_replicas_gets_a_master() {
     let ring = || {
@@ -349,10 +365,10 @@ fn a_ring_of_replicas_gets_a_master() {
         caches.is(PDX, started_again).is(FRA, replica(IAD, true, "two", 100))
     };
     let plan = ring().looks(3);
-    assert_eq!(plan.action, lead(PDX, IAD, LeadCause::NoMaster));
+    assert_eq!(plan.action, lead(PDX, IAD, CachePromotionCause::NoMaster));
     assert_eq!(Caches::traffic(&plan), Vec::<&str>::new());
     assert_eq!(ring().is(FRA, Gone).looks(3).action, plan.action);
-    // Without the status it comes to the same.
+    // The result is the same without the status.
     let mut caches = ring();
     caches.group.status.dragonfly = None;
     assert!(matches!(caches.looks(3).action, Some(CacheAction::Lead { target, .. }) if target == site(IAD)));
@@ -361,7 +377,8 @@ fn a_ring_of_replicas_gets_a_master() {
     }
 }
 
-/// Without a history to go by the fullest cache leads, and none does when a site that is never promoted has more than it. spec: X-CCH-01
+/// Without a known history, the cache with the most keys is promoted, unless a non-promotable site may have more.
+/// spec: X-CCH-01
 #[test]
 fn no_ring_is_ended_at_the_cost_of_data() {
     for (at_fra, leads) in [(Some(10), true), (Some(11), false), (None, false), (Some(0), true)] {
@@ -382,8 +399,8 @@ fn no_ring_is_ended_at_the_cost_of_data() {
     }
 }
 
-/// A replica is told to copy the leading cache only when that has what it has: by their history, also that of before a takeover, or by the
-/// number of keys. Else people are told. spec: X-CCH-01
+/// A replica is attached only if the master has its data, judged by replication history (including the one before a
+/// takeover) or key count; otherwise an Event is emitted. spec: X-CCH-01
 #[test]
 fn no_cache_is_told_to_copy_a_smaller_one() {
     for (history, keys, attached) in [

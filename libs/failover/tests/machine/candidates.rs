@@ -1,8 +1,8 @@
-//! Who is promoted in an emergency, over what the servers and the sidecars answered.
+//! Candidate selection in an emergency failover, based on the responses of servers and sidecars.
 
 use bloodraven_failover::emergency::{Choice, Selection, choose};
 use bloodraven_types::emergency::{Consent, SurveyAnswer, Surveyed, SurveyedSite};
-use bloodraven_types::words::{EmergencyWaitReason, RecoveryState, Unpromotable};
+use bloodraven_types::enums::{EmergencyWaitReason, RecoveryState, Unpromotable};
 use bloodraven_types::{ConfigDuration, SiteName};
 
 use crate::kit::{FRA, IAD, PDX, groups, gtids, server, servers, site};
@@ -49,8 +49,7 @@ fn waits(weighed: &Selection) -> (EmergencyWaitReason, &str) {
     }
 }
 
-/// PF-TOP-01: what was received counts like what was executed, and tags count: the candidate with the most wins whatever its
-/// place is.
+/// PF-TOP-01: the most complete candidate wins regardless of order, counting received and tagged transactions too.
 #[test]
 fn the_most_complete_candidate_wins() {
     let weighed = weigh(vec![
@@ -69,7 +68,7 @@ fn the_most_complete_candidate_wins() {
     );
 }
 
-/// Between equals `sitePriorities` decides, then the order of the spec.
+/// Ties are broken by `sitePriorities`, then by the order in the spec.
 #[test]
 fn equals_are_told_apart_by_priority_and_then_by_place() {
     let both = || vec![has(SEA, &gtids(IAD, "1-90")), has(PDX, &gtids(IAD, "1-90"))];
@@ -81,7 +80,8 @@ fn equals_are_told_apart_by_priority_and_then_by_place() {
     assert_eq!(weighed.candidates[1].reason, Some(Unpromotable::LessPreferred));
 }
 
-/// A site whose applier has stopped comes after an equal one that has applied everything, and is promoted when there is no other. report: B14
+/// A site whose applier has stopped ranks below an equal site that has applied everything, and is promoted if there is
+/// no other. report: B14
 #[test]
 fn a_broken_applier_comes_last() {
     let mut broken = servers::surveyed(PDX, &gtids(IAD, "1-80"), &gtids(IAD, "1-90"));
@@ -95,8 +95,8 @@ fn a_broken_applier_comes_last() {
     assert_eq!(promoted(&weigh(vec![broken])), PDX);
 }
 
-/// A site that could not follow the primary any more may lack days of data: it is promoted only once an administrator has named it, and never
-/// holds up another one. report: B14
+/// A site that needs a reclone may lack days of data, so it is promoted only if an administrator names it, and never
+/// blocks another candidate. report: B14
 #[test]
 fn an_outdated_site_has_to_be_named() {
     let mut group = groups::orders();
@@ -114,15 +114,15 @@ fn an_outdated_site_has_to_be_named() {
     assert_eq!(promoted(&choice(vec![old(), has(SEA, &gtids(IAD, "1-90"))], None)), SEA);
 }
 
-/// B09: a lone candidate that was a primary itself once has transactions of its own, which are no divergence.
+/// B09: transactions that a lone candidate wrote as a former primary do not count as divergence.
 #[test]
 fn a_lone_candidate_with_its_own_old_transactions_is_promoted() {
     let own = format!("{},{}:1-40", gtids(IAD, "1-90"), server(PDX));
     assert_eq!(promoted(&weigh(vec![servers::unheard(IAD), has(PDX, &own)])), PDX);
 }
 
-/// B11: two parted candidates and one behind both: all of them are named with exactly what is theirs alone, and the one that
-/// lags is not promoted in their place.
+/// B11: with two diverged candidates and a third behind both, each is listed with its unique transactions, and the
+/// lagging one is not promoted automatically.
 #[test]
 fn parted_histories_are_all_named() {
     let weighed = weigh(vec![
@@ -133,9 +133,9 @@ fn parted_histories_are_all_named() {
     let (reason, detail) = waits(&weighed);
     assert_eq!(reason, EmergencyWaitReason::IncomparableCandidates);
     for part in [
-        format!("\"iad\" alone has 5 transactions ({})", gtids(IAD, "101-105")),
-        format!("\"pdx\" alone has 3 transactions ({}:1-3)", server(PDX)),
-        "\"sea\" has nothing of its own".to_owned(),
+        format!("only \"iad\" has 5 transactions ({})", gtids(IAD, "101-105")),
+        format!("only \"pdx\" has 3 transactions ({}:1-3)", server(PDX)),
+        "\"sea\" has no unique transactions".to_owned(),
     ] {
         assert!(detail.contains(&part), "{detail}");
     }
@@ -153,8 +153,8 @@ fn parted_histories_are_all_named() {
     assert_eq!(promoted(&weighed), SEA, "a human may choose the one that lags");
 }
 
-/// A candidate whose sidecar does not consent is not promotable, not even by a human's choice; one that lags behind it is not
-/// promoted in its place, since what only the first one has would be lost.
+/// A candidate whose sidecar does not consent cannot be promoted, even if an administrator names it, and a candidate
+/// behind it is not promoted instead, because that would lose data.
 #[test]
 fn no_consent_no_promotion() {
     let alone = weigh(vec![without_consent(has(PDX, &gtids(IAD, "1-90")))]);
@@ -179,8 +179,8 @@ fn no_consent_no_promotion() {
     assert_eq!(promoted(&behind), SEA, "nothing is lost without it");
 }
 
-/// X-LEASE-02: a promise to the old primary that still runs keeps its maker from being promoted, unless the old primary is
-/// proven stopped by more than the passing of time.
+/// X-LEASE-02: a site with an unexpired promise to the old primary is not promoted, unless the old primary is proven
+/// stopped by more than elapsed time.
 #[test]
 fn a_running_promise_is_waited_for() {
     let promised = SurveyedSite {
@@ -196,7 +196,8 @@ fn a_running_promise_is_waited_for() {
     assert_eq!(promoted(&choose(&groups::orders(), &surveyed, true, None)), PDX);
 }
 
-/// No site is promoted beside one that takes writes, and what only a disaster recovery site has is named as left behind.
+/// No site is promoted while another is writable, and transactions that only a disaster recovery site has are reported
+/// as left behind.
 #[test]
 fn writable_sites_and_what_cannot_be_had() {
     let mut writable = has(IAD, &gtids(IAD, "1-100"));
@@ -214,7 +215,8 @@ fn writable_sites_and_what_cannot_be_had() {
     assert_eq!(weighed.candidates[1].reason, Some(Unpromotable::Role));
 }
 
-/// A set that cannot be parsed is waited for, never passed over; without any candidate the reasons of all are told.
+/// An unparsable GTID set causes a wait instead of being skipped, and without a candidate the wait explains why each
+/// site was ruled out.
 #[test]
 fn unreadable_sets_and_no_candidate() {
     let weighed = weigh(vec![has(PDX, "nonsense"), has(SEA, &gtids(IAD, "1-80"))]);

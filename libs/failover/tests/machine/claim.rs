@@ -1,6 +1,6 @@
-//! Who may change roles, as one read of the object shows it.
+//! Who may change roles, as determined from one read of the object.
 
-use bloodraven_failover::claim::{self, Claim, NotLive, check_claimed, check_live, holder};
+use bloodraven_failover::ownership::claim::{self, Claim, NotLive, check_claimed, check_live, holder};
 use bloodraven_types::annotation::CONFIRMED;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{Epoch, Group, ObjectUid, Phase, Reason, Revision, RunId, RunRef};
@@ -8,8 +8,8 @@ use uuid::Uuid;
 
 use crate::kit::{FRA, IAD, PDX, World, at, facts, groups};
 
-/// A run owns the claim from Fencing on, and neither before nor after; waiting for it owns nothing.
-/// spec: PF-CLM-01, PF-CLM-03
+/// A run holds the claim from `Fencing` until the promotion is confirmed or the run ends, and not while it waits for
+/// admission. spec: PF-CLM-01, PF-CLM-03
 #[test]
 fn a_run_owns_the_claim_from_the_fence_to_the_confirmation() {
     for phase in Phase::ALL.iter().copied() {
@@ -30,8 +30,8 @@ fn a_run_owns_the_claim_from_the_fence_to_the_confirmation() {
     assert_eq!(holder(&groups::orders()), Claim::Free);
 }
 
-/// The confirmed annotation frees the claim though the phase still reads Promoting; one of another run, or one that cannot
-/// be read, does not. spec: PF-CLM-06
+/// The confirmed annotation frees the claim even in `Promoting`, unless it names another run or cannot be parsed.
+/// spec: PF-CLM-06
 #[test]
 fn the_confirmed_annotation_frees_the_claim() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -48,8 +48,8 @@ fn the_confirmed_annotation_frees_the_claim() {
     assert_eq!(claim::confirmed_at(&world.group, run_id), Some(at(9)));
 }
 
-/// A released run that never wrote Publishing goes on without the claim, also after a later failover replaced its record.
-/// spec: PF-CLM-06
+/// A released run that never wrote `Publishing` completes without the claim, even after a later failover replaced its
+/// record. spec: PF-CLM-06
 #[test]
 fn a_released_run_publishes_without_the_claim() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -71,8 +71,8 @@ fn a_released_run_publishes_without_the_claim() {
     );
 }
 
-/// A site that leaves the spec ends the run at once, whatever comes in, without a command: the source stays as it is, or the
-/// target is unconfirmed. spec: PF-CLM-07
+/// Removing the source or target from the spec ends the run on the next input, without a command, as `SourceLeftFenced`
+/// or `PromotedUnconfirmed`. spec: PF-CLM-07
 #[test]
 fn a_removed_site_ends_the_run_at_once() {
     use bloodraven_types::Outcome::{PromotedUnconfirmed, SourceLeftFenced};
@@ -99,7 +99,7 @@ fn a_removed_site_ends_the_run_at_once() {
     }
 }
 
-/// A hold is the claim's holder, whatever the latest run is. spec: PF-HLD-01, PF-HLD-02
+/// A hold owns the claim regardless of the latest run's phase. spec: PF-HLD-01, PF-HLD-02
 #[test]
 fn a_hold_holds_the_claim() {
     let run_id = RunId::new(Uuid::from_u128(5));
@@ -110,7 +110,8 @@ fn a_hold_holds_the_claim() {
     }
 }
 
-/// What is left of a planned run's claim in the slot is spent; another actor's is not, also without a name. spec: PF-CLM-01
+/// A leftover planned-failover claim in the slot counts as free; another actor's claim does not, even without a holder
+/// name. spec: PF-CLM-01
 #[test]
 fn the_slot_tells_of_other_actors() {
     let mut group = groups::orders();
@@ -135,8 +136,8 @@ fn the_slot_tells_of_other_actors() {
     }
 }
 
-/// A command is live for its own object, run, revision and epoch, until its deadline; everything else is refused with both
-/// values. spec: PF-CLM-04, PF-CLM-08 report: B52
+/// A command is valid only for its own object, run, revision and epoch, and only until its deadline.
+/// spec: PF-CLM-04, PF-CLM-08 report: B52
 #[test]
 fn a_command_is_live_for_exactly_its_record() {
     let world = World::at_phase(Phase::Draining);
@@ -178,7 +179,7 @@ fn a_command_is_live_for_exactly_its_record() {
     ));
 }
 
-/// No command of an ended run is live, nor one of a run that holds no claim. spec: PF-CLM-04 report: B52
+/// No command of a finished run is valid, and a run without the claim may not change roles. spec: PF-CLM-04 report: B52
 #[test]
 fn a_run_without_the_claim_changes_no_role() {
     for phase in Phase::ALL.iter().copied() {
@@ -196,8 +197,8 @@ fn a_run_without_the_claim_changes_no_role() {
     ));
 }
 
-/// A group made again under the same name inherits nothing: no run, no claim, no epoch, and old commands are for another
-/// object. spec: PF-CLM-08
+/// A group recreated under the same name inherits no run, claim or epoch, and rejects the old object's commands.
+/// spec: PF-CLM-08
 #[test]
 fn a_recreated_group_inherits_nothing() {
     let old = World::at_phase(Phase::Promoting);

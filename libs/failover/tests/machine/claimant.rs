@@ -1,7 +1,7 @@
 //! The claim as other actors take, renew and release it.
 
-use bloodraven_failover::claim::{Claim, holder};
-use bloodraven_failover::claimant::{ClaimRefusal, Claimant, lapse, release, take};
+use bloodraven_failover::ownership::claim::{Claim, holder};
+use bloodraven_failover::ownership::claimant::{ClaimRefusal, Claimant, lapse, release, take};
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{ConfigDuration, Epoch, EventReason, Group, Outcome, Phase, Reason, RunId, WaitReason};
 use uuid::Uuid;
@@ -17,15 +17,15 @@ fn claimant(kind: ClaimKind, owner: &str) -> Claimant {
     }
 }
 
-/// The group with the claim taken by that owner.
+/// The group after `owner` has taken the claim.
 fn taken(group: &Group, kind: ClaimKind, owner: &str) -> Group {
     let mut group = group.clone();
     group.status = take(&group, &claimant(kind, owner), at(5)).unwrap().status;
     group
 }
 
-/// One slot: who has taken it keeps every other kind and owner out, by name and since when, and each taking makes the epoch
-/// one greater. spec: PF-CLM-01
+/// The claim is exclusive: other kinds and owners are refused with the holder's name and start time, and each
+/// acquisition increments the epoch. spec: PF-CLM-01
 #[test]
 fn there_is_one_slot() {
     for kind in groups::ACTORS {
@@ -63,7 +63,7 @@ fn there_is_one_slot() {
     }
 }
 
-/// Only its own holder releases a claim: another kind or owner is told whose it is. spec: PF-CLM-01
+/// Only the holder can release a claim; other kinds and owners are told who holds it. spec: PF-CLM-01
 #[test]
 fn only_the_holder_releases() {
     let held = taken(&groups::orders(), ClaimKind::Update, "updater");
@@ -88,7 +88,7 @@ fn only_the_holder_releases() {
         release(&groups::orders(), ClaimKind::Update, "updater"),
         Err(ClaimRefusal::Free)
     );
-    // A planned run's claim is the run's own, by whatever name it is asked for.
+    // A planned run's claim cannot be released from outside, even under the run's ID.
     let world = World::at_phase(Phase::Draining);
     let owner = world.run().run_id.to_string();
     assert!(matches!(
@@ -97,7 +97,8 @@ fn only_the_holder_releases() {
     ));
 }
 
-/// A planned run keeps others out exactly while it owns the claim: one that waits owns nothing. spec: PF-CLM-01, PF-CLM-03
+/// A planned run excludes other actors only while it holds the claim, not while it waits for admission.
+/// spec: PF-CLM-01, PF-CLM-03
 #[test]
 fn a_run_keeps_others_out_while_it_owns_the_claim() {
     for phase in Phase::ALL.iter().copied() {
@@ -125,9 +126,9 @@ fn a_run_keeps_others_out_while_it_owns_the_claim() {
     assert_eq!(refused, Err(ClaimRefusal::LegacyRun));
 }
 
-/// Each actor that may own the sites makes a request wait with a reason of its own, told once, whether it comes before the validation or
-/// after; no grant takes the claim from it, and the end releases no other's. The request goes on when the actor gives the sites back.
-/// spec: PF-ADM-12, PF-CLM-01, PF-REQ-10 report: B37
+/// Each kind of actor that holds the claim makes a request wait with its own reason, reported once, before or after
+/// validation. Neither a grant nor a timeout takes the actor's claim, and the request proceeds once the actor releases
+/// it. spec: PF-ADM-12, PF-CLM-01, PF-REQ-10 report: B37
 #[test]
 fn another_actor_is_waited_for() {
     let reasons = [
@@ -193,8 +194,8 @@ fn updates_and_restores_honour_deployment_holds() {
     }
 }
 
-/// A rotation of the target ends the request at once; one that names no site yet, or another one, is waited for.
-/// spec: PF-ADM-02, PF-ADM-12, PF-ADM-15
+/// A keyring rotation of the target rejects the request immediately; a rotation of another or an unnamed site makes it
+/// wait. spec: PF-ADM-02, PF-ADM-12, PF-ADM-15
 #[test]
 fn a_rotation_of_the_target_is_not_waited_for() {
     let rotation = |target: Option<&str>| Claimant {
@@ -218,7 +219,8 @@ fn a_rotation_of_the_target_is_not_waited_for() {
     assert!(matches!(unknown, Err(ClaimRefusal::UnknownSite { .. })), "{unknown:?}");
 }
 
-/// A renewal keeps the taking and its epoch, counts, and may change the time to live. spec: PF-CLM-01
+/// A renewal keeps the claim's epoch and start time, increments the renewal count, and keeps the time to live unless it
+/// sets a new one. spec: PF-CLM-01
 #[test]
 fn a_renewal_is_no_new_taking() {
     let lasting = Claimant {
@@ -243,8 +245,8 @@ fn a_renewal_is_no_new_taking() {
     assert_eq!(claim, expected);
 }
 
-/// A claim lapses only as it was watched: one that was renewed, taken anew or has no time to live does not.
-/// report: B42, B49; spec: PF-CLM-01
+/// A claim expires only if it is unchanged since it was observed, and not if it was renewed, reacquired or has no time
+/// to live. report: B42, B49; spec: PF-CLM-01
 #[test]
 fn a_claim_lapses_only_as_it_was_watched() {
     let lasting = Claimant {
@@ -262,7 +264,7 @@ fn a_claim_lapses_only_as_it_was_watched() {
     assert!(lapse(&group, Epoch::new(1), 1).is_some());
     let endless = taken(&groups::orders(), ClaimKind::Update, "updater");
     assert_eq!(lapse(&endless, Epoch::new(1), 0), None);
-    // A planned run's claim never lapses.
+    // A planned run's claim never expires.
     let world = World::at_phase(Phase::Draining);
     assert_eq!(lapse(&world.group, world.group.epoch(), 0), None);
 }

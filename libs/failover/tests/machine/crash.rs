@@ -1,14 +1,14 @@
-//! Crashes: a process that is killed after any write, and messages that come again, end in the same record.
+//! Crash recovery: a kill after any write, or redelivered messages, lead to the same final record.
 
 use bloodraven_failover::{Input, commands};
+use bloodraven_types::enums::OnCooldown;
+use bloodraven_types::enums::OnSyncTimeout::{Fail, Proceed};
 use bloodraven_types::fact::PromotionReach::{MayBeWritable, NothingWritten};
-use bloodraven_types::words::OnCooldown;
-use bloodraven_types::words::OnSyncTimeout::{Fail, Proceed};
 use bloodraven_types::{Fact, Group, GroupStatus, Phase, PlannedFailover, Reason, StepState};
 
 use crate::kit::{IAD, World, facts, groups};
 
-/// One thing that happens in a story.
+/// One step of a scenario.
 #[derive(Clone)]
 enum Event {
     Annotate(&'static str),
@@ -104,7 +104,7 @@ fn stories() -> Vec<(&'static str, World, Vec<Event>)> {
 }
 
 impl World {
-    /// What the event tells, after it has happened in the world.
+    /// Applies the event to the world and returns the resulting input.
     fn stimulus(&mut self, event: &Event) -> Input {
         match event {
             Annotate(value) => {
@@ -120,16 +120,16 @@ impl World {
     }
 }
 
-/// What a killed process's successor does first.
+/// The first action of the process that replaces a killed one.
 #[derive(Clone, Copy, PartialEq)]
 enum Successor {
-    /// It gets the same message again.
+    /// The successor receives the same message again.
     IsTold,
-    /// Its timer runs, and the message comes again after that.
+    /// The successor's timer fires before the message is redelivered.
     LooksFirst,
 }
 
-/// Plays a story. A process that has made `kill_after` writes in all is killed: what was to follow is lost with it.
+/// Runs a scenario. The process is killed after `kill_after` writes in total, which drops its pending follow-up input.
 fn play(mut world: World, story: &[Event], kill_after: Option<u32>, successor: Successor) -> World {
     let mut killed = false;
     for event in story {
@@ -147,16 +147,16 @@ fn play(mut world: World, story: &[Event], kill_after: Option<u32>, successor: S
             }
         }
     }
-    // An annotation that stands is told again for as long as it does, under the same id.
+    // A request is redelivered under the same ID for as long as its annotation exists.
     if world.request_stands() {
         world.input(world.request()).unwrap();
     }
-    // A process that comes up looks at each group once.
+    // A starting process checks each group once.
     world.tick();
     world
 }
 
-/// Killed after any write of any story, the successor ends with the same record, annotations and claim.
+/// After a kill following any write of any scenario, the successor ends with the same record, annotations and claim.
 /// spec: PF-DUR-12, PF-DUR-01
 #[test]
 fn killed_after_any_write_the_run_ends_the_same() {
@@ -176,7 +176,7 @@ fn killed_after_any_write_the_run_ends_the_same() {
     }
 }
 
-/// At every point of every story, everything told so far may come again, in order, reversed and twice: nothing is written.
+/// Redelivering all earlier messages at any point, in order, reversed and repeatedly, causes no write.
 /// spec: PF-DUR-12 report: B52
 #[test]
 fn what_was_told_may_come_again_at_any_point() {
@@ -195,7 +195,7 @@ fn what_was_told_may_come_again_at_any_point() {
     }
 }
 
-/// What a restarted process reads from the API server is the same run: nothing is lost on the way, and all else is a function of it.
+/// The status survives a serialization round trip in every phase, so a restarted process reads the same run.
 /// spec: PF-DUR-12
 #[test]
 fn a_restarted_process_reads_the_same_run() {
@@ -206,8 +206,7 @@ fn a_restarted_process_reads_the_same_run() {
     }
 }
 
-/// Commands come from the run's record, its annotations and its claim alone: whatever else changes on the object gives the
-/// same ones. spec: PF-DUR-12
+/// Commands depend only on the run's record, annotations and claim, not on the rest of the object. spec: PF-DUR-12
 #[test]
 fn commands_are_a_function_of_the_record() {
     for phase in Phase::ALL.iter().copied() {
@@ -227,7 +226,7 @@ fn commands_are_a_function_of_the_record() {
     }
 }
 
-/// A run's revision counts its writes of the status, one each. spec: PF-DUR-01
+/// Each status write increments the run's revision by one. spec: PF-DUR-01
 #[test]
 fn the_revision_counts_the_status_writes() {
     let revisions = |run: &PlannedFailover| run.revision.get();

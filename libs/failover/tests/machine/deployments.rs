@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::claim::{Claim, holder};
-use bloodraven_failover::hold::{HoldWatch, holding, is_revoked, stability};
-use bloodraven_failover::{Effect, history};
+use bloodraven_failover::Effect;
+use bloodraven_failover::ownership::claim::{Claim, holder};
+use bloodraven_failover::ownership::hold::{HoldWatch, holding, is_revoked, stability};
+use bloodraven_failover::status::history;
+use bloodraven_types::enums::{DeferReason, OnCooldown, UnstableReason};
 use bloodraven_types::group::{ClaimKind, FailoverRecord};
 use bloodraven_types::hold::DeploymentHold;
-use bloodraven_types::words::{DeferReason, OnCooldown, UnstableReason};
 use bloodraven_types::{
     Command, ConfigDuration, EventReason, GroupKey, ObjectUid, Outcome, Phase, Reason, ResourceVersion, SiteState,
     WaitReason,
@@ -31,14 +32,14 @@ fn claimed(world: &mut World, kind: ClaimKind) {
     world.group.status.claim = Some(groups::claimed(kind));
 }
 
-/// A hold defers a request whatever onCooldown says, names operation and instance, and is retried at the earliest expiry.
-/// spec: PF-ADM-07, PF-OBS-03
+/// A hold defers a request regardless of `onCooldown`, names the operation and instance, and is retried at the earliest
+/// expiry. spec: PF-ADM-07, PF-OBS-03
 #[test]
 fn a_hold_defers_whatever_on_cooldown_says() {
     for on_cooldown in [OnCooldown::Reject, OnCooldown::Defer] {
         let mut world = World::orders();
         world.group.spec.planned_failover.on_cooldown = on_cooldown;
-        // The hold is asked before the cooldown is.
+        // The hold is checked before the cooldown.
         groups::failed_over(&mut world.group, IAD, -10);
         world.group.holds = vec![groups::deployment("web", 60), groups::deployment("api", 40)];
         world.annotate(PDX);
@@ -58,7 +59,7 @@ fn a_hold_defers_whatever_on_cooldown_says() {
     }
 }
 
-/// A renewal extends the wait without another Event; when the hold is gone the run goes on with two fresh minutes.
+/// A renewal extends the wait without another Event, and once the hold is gone the run gets a new two-minute deadline.
 /// spec: PF-ADM-07
 #[test]
 fn a_renewal_extends_the_wait() {
@@ -71,7 +72,7 @@ fn a_renewal_extends_the_wait() {
     assert_eq!(world.run().admission.retry_time, Some(at(55)));
     assert_eq!(world.count(EventReason::PlannedFailoverDeferred), 1);
     let revision = world.run().revision;
-    // The hold has expired for us, and admission has not ended it yet: it stands.
+    // The hold is past its expiry time, but stays in effect until admission removes it.
     world.tick_after(30);
     world.tick_after(1);
     assert_eq!(deferred_for(&world), Some(DeferReason::DeploymentHold));
@@ -83,8 +84,8 @@ fn a_renewal_extends_the_wait() {
     assert!(matches!(world.command(), Command::ProbeGrant(_)));
 }
 
-/// A hold that is lifted early lets the run go on at the next reminder; a reminder while it stands changes nothing.
-/// spec: PF-ADM-07
+/// A hold that is lifted early lets the run proceed when the request is next redelivered; until then, redelivery
+/// changes nothing. spec: PF-ADM-07
 #[test]
 fn a_lifted_hold_is_not_waited_out() {
     let mut world = held(60);
@@ -99,7 +100,7 @@ fn a_lifted_hold_is_not_waited_out() {
     assert!(!world.request_stands(), "validated");
 }
 
-/// A run that waits for a cooldown is not hurried by reminders of its annotation. spec: PF-ADM-05
+/// Redelivering the request does not shorten a cooldown deferral. spec: PF-ADM-05
 #[test]
 fn a_cooldown_is_waited_out() {
     let mut world = World::at_phase(Phase::Deferred);
@@ -107,7 +108,7 @@ fn a_cooldown_is_waited_out() {
     assert_eq!(deferred_for(&world), Some(DeferReason::CooldownActive));
 }
 
-/// What refuses a request still refuses it once the hold is over: a hold relaxes nothing. spec: PF-ADM-07
+/// A hold does not bypass validation: an invalid request is still rejected once the hold is over. spec: PF-ADM-07
 #[test]
 fn a_hold_relaxes_nothing() {
     let mut world = held(30);
@@ -115,15 +116,14 @@ fn a_hold_relaxes_nothing() {
     world.group.holds.clear();
     world.tick_after(30);
     world.assert_ended(Outcome::NotStarted, Reason::DivergentTarget);
-    // And what can be told without the status is told at once.
+    // A rejection that does not depend on the status is immediate.
     let mut world = World::orders();
     world.group.holds = vec![groups::deployment("web", 60)];
     world.annotate("nowhere");
     world.assert_ended(Outcome::NotStarted, Reason::UnknownSite);
 }
 
-/// A hold that is found while a run is Admitting already, before its validation or at the grant, ends it.
-/// spec: PF-ADM-07, PF-ADM-02
+/// A hold found during `Admitting`, before validation or at the grant, ends the run. spec: PF-ADM-07, PF-ADM-02
 #[test]
 fn a_hold_found_while_admitting_ends_the_run() {
     let concurrent = (Outcome::NotStarted, Some(Reason::ConcurrentOperation));
@@ -144,8 +144,7 @@ fn a_hold_found_while_admitting_ends_the_run() {
     assert!(!world.request_stands());
 }
 
-/// A failover in flight does not lift a hold: the request stays deferred, at its beginning and later.
-/// spec: PF-ADM-07, PF-ADM-10
+/// A request stays deferred by a hold even while a failover is in flight. spec: PF-ADM-07, PF-ADM-10
 #[test]
 fn a_failover_in_flight_does_not_lift_a_hold() {
     let mut world = World::orders();
@@ -161,7 +160,7 @@ fn a_failover_in_flight_does_not_lift_a_hold() {
     assert_eq!(world.run().admission.wait_reason, Some(WaitReason::AuthorityUnsettled));
 }
 
-/// A deferral that goes from a hold to a cooldown is told again, under Defer; under Reject the cooldown ends the run.
+/// When a hold ends during a cooldown, `Defer` reports the new deferral reason and `Reject` ends the run.
 /// spec: PF-ADM-08
 #[test]
 fn a_deferral_that_changes_its_reason_is_told_again() {
@@ -176,7 +175,7 @@ fn a_deferral_that_changes_its_reason_is_told_again() {
     assert_eq!(world.run().admission.retry_time, Some(at(200)));
     assert_eq!(world.count(EventReason::PlannedFailoverDeferred), 2);
     assert_eq!(world.count(EventReason::PlannedFailoverStarted), 0);
-    // And back again: a deployment that begins in the cooldown.
+    // The reverse case: a deployment begins during the cooldown.
     world.group.holds = vec![groups::deployment("api", 230)];
     world.tick_after(170);
     assert_eq!(deferred_for(&world), Some(DeferReason::DeploymentHold));
@@ -194,8 +193,8 @@ fn a_deferral_that_changes_its_reason_is_told_again() {
     world.assert_ended(Outcome::NotStarted, Reason::CooldownActive);
 }
 
-/// While an update or a restore refuses the reservation a deferred run stays deferred and says so; what needs no status is refused at once.
-/// spec: PF-ADM-09, PF-ADM-12
+/// While an update or a restore refuses the reservation, a deferred run stays deferred and reports why; rejections that
+/// do not depend on the status are immediate. spec: PF-ADM-09, PF-ADM-12
 #[test]
 fn a_refused_reservation_is_waited_for() {
     for (kind, reason) in [
@@ -226,8 +225,8 @@ fn a_refused_reservation_is_waited_for() {
     world.assert_ended(Outcome::NotStarted, Reason::UnknownSite);
 }
 
-/// While an update or a restore restarts the sites, what the status says of them refuses nothing: a target that is down for its
-/// update is waited for, and so is the primary that the update may move meanwhile. spec: PF-ADM-09, PF-ADM-12, PF-REQ-10
+/// While an update or a restore restarts the sites, a request waits instead of being rejected on site status, because
+/// the target may be down for its update and the primary may move. spec: PF-ADM-09, PF-ADM-12, PF-REQ-10
 #[test]
 fn a_site_that_is_being_updated_is_waited_for() {
     for kind in [ClaimKind::Update, ClaimKind::Restore] {
@@ -255,8 +254,8 @@ fn a_site_that_is_being_updated_is_waited_for() {
     }
 }
 
-/// Actors that are no deployment's concern do not keep a run deferred: it waits for them in Admitting, by its deadline.
-/// spec: PF-ADM-09, PF-ADM-12
+/// Actors that ignore deployment holds do not keep a run deferred: the run waits for them in `Admitting`, under its
+/// deadline. spec: PF-ADM-09, PF-ADM-12
 #[test]
 fn other_actors_are_waited_for_in_admitting() {
     for kind in [ClaimKind::Emergency, ClaimKind::Bootstrap, ClaimKind::Recovery] {
@@ -285,8 +284,8 @@ fn lease(version: &str, duration: u64) -> DeploymentHold {
     }
 }
 
-/// A hold is over once this process has watched the same version for its whole duration on its own monotonic clock,
-/// whatever any wall clock says meanwhile; a renewal and a restart of the watcher count from the beginning. report: B42
+/// A hold expires once this process has observed the same version for the full duration on its monotonic clock,
+/// regardless of the wall clock; a renewal or a watcher restart resets the timer. report: B42
 #[test]
 fn expiry_is_watched_and_never_read() {
     let seconds = Duration::from_secs;
@@ -313,7 +312,7 @@ fn expiry_is_watched_and_never_read() {
     );
 }
 
-/// A Lease holds neither for ever nor for no time at all, whatever it says. spec: PF-TOP-07
+/// A hold's duration is clamped to a minimum and a maximum, whatever its Lease specifies. spec: PF-TOP-07
 #[test]
 fn a_durations_bounds_are_ours() {
     let mut watch = HoldWatch::default();
@@ -324,7 +323,7 @@ fn a_durations_bounds_are_ours() {
     assert_eq!((left(0), left(60), left(1_000_000)), (5, 60, 120));
 }
 
-/// A failover that is recorded revokes the holds taken before it, and no newer one, however old the read of the group is.
+/// A recorded failover revokes the holds taken before it, but never a newer hold, even with a stale read of the group.
 /// spec: PF-TOP-07, PF-CLM-08
 #[test]
 fn a_topology_change_revokes_the_holds_before_it() {
@@ -355,7 +354,7 @@ fn a_topology_change_revokes_the_holds_before_it() {
     assert!(!is_revoked(&lease("1", 30), &group), "the hold is of another object");
 }
 
-/// A run that succeeds counts as one change of the topology, in the write that ends it. spec: PF-TOP-07, PF-PUB-01
+/// A successful run increments the topology generation once, and a failed run does not. spec: PF-TOP-07, PF-PUB-01
 #[test]
 fn a_succeeded_run_is_one_topology_change() {
     let world = World::at_phase(Phase::Succeeded);
@@ -364,8 +363,8 @@ fn a_succeeded_run_is_one_topology_change() {
     assert_eq!(failed.group.status.topology_generation, 0);
 }
 
-/// A deployment finds the group unstable while a run is in flight, held, claimed or without a settled primary; a deferred
-/// run owns nothing and waits for the deployment. spec: PF-OBS-07, PF-CLM-03
+/// A group is unstable for deployments during a run, a hold or a claim, or without a settled primary; a deferred run
+/// does not count, because it waits for the deployment. spec: PF-OBS-07, PF-CLM-03
 #[test]
 fn deployments_are_told_why_a_group_is_unstable() {
     let reason = |world: &World| stability(&world.group, at(world.now)).map_err(|unstable| unstable.reason);
@@ -377,7 +376,7 @@ fn deployments_are_told_why_a_group_is_unstable() {
             Err(UnstableReason::PlannedFailover)
         };
         let found = reason(&world);
-        // A fresh failover record naming the site that is not active yet is unsettled, which is no run in flight.
+        // A fresh failover record that names a not yet active site is reported as unsettled authority, not as a run.
         assert!(
             found == expected || (phase == Phase::Succeeded && found == Err(UnstableReason::AuthorityUnsettled)),
             "{phase}: {found:?}"

@@ -1,12 +1,12 @@
-//! Detection: the debounce of each site by itself, and what all sites say of the primary.
+//! Failure detection: per-site debouncing, and the primary's state as derived from all sites.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_failover::detection::{LastPrimary, Look, PrimarySight, SiteDetector, primary};
+use bloodraven_failover::health::detection::{LastPrimary, Look, PrimarySight, SiteDetector, primary};
 use bloodraven_types::emergency::LeaseSight;
+use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::observation::{GtidMode, ServerObservation};
-use bloodraven_types::words::EmergencyCause;
 use bloodraven_types::{Group, SiteName, SiteState};
 
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, server, servers, site};
@@ -19,7 +19,7 @@ struct Watch {
 }
 
 impl Watch {
-    /// Everything is healthy and was looked at often enough.
+    /// A healthy group that has been polled often enough to settle.
     fn healthy() -> Self {
         let group = groups::orders();
         let detectors = group
@@ -36,7 +36,7 @@ impl Watch {
         watch
     }
 
-    /// `count` looks at a healthy group, but for these sites.
+    /// Polls the group `count` times. All sites are healthy except those in `but`.
     fn polls(&mut self, count: u32, but: &[(&str, Look)]) {
         for _ in 0..count {
             self.poll(|name| match but.iter().find(|(site, _)| *site == name) {
@@ -47,7 +47,7 @@ impl Watch {
         }
     }
 
-    /// A second passes, and each site is looked at.
+    /// Advances the clock by one second and probes each site.
     fn poll(&mut self, look: impl Fn(&str) -> Look) {
         self.now += Duration::from_secs(1);
         for site in &self.group.spec.sites {
@@ -69,7 +69,7 @@ impl Watch {
         self.detectors[&site(name)].status().state
     }
 
-    /// How many polls it takes until the loss is told.
+    /// The number of polls until the primary is reported lost.
     fn polls_until_lost(&mut self, look: impl Fn(&str) -> Look) -> usize {
         for polls in 1..100 {
             self.poll(&look);
@@ -89,15 +89,15 @@ fn silent() -> Look {
     Look::Silent("no answer within 1s".to_owned())
 }
 
-/// A replica whose thread reads "running" and which has last heard of `iad` that long ago.
+/// A replica whose IO thread reports "running" and that last heard from `iad` `milliseconds` ago.
 fn heard(name: &str, milliseconds: u64) -> Look {
     let mut replica = servers::replica(name);
     replica.channels[0].source_heard_milliseconds = Some(milliseconds);
     answers(replica)
 }
 
-/// PF-TOP-01: a primary is lost after `failureThreshold` looks without an answer, and not before; a writable site needs
-/// `recoveryThreshold` looks, a read-only one a single one.
+/// PF-TOP-01: a primary is lost after exactly `failureThreshold` failed probes, and one successful probe is not enough
+/// to recover (`recoveryThreshold`).
 #[test]
 fn the_debounce_is_the_specs() {
     let mut watch = Watch::healthy();
@@ -121,8 +121,8 @@ fn the_debounce_is_the_specs() {
     assert_eq!(watch.sight(LeaseSight::Renewed), PrimarySight::Present(site(IAD)));
 }
 
-/// B36: all replicas report a running IO thread, and the loss is told within the debounce all the same, since none of them has
-/// heard of its source; while one has just heard of it, the primary lives and only our way to it is cut.
+/// B36: heartbeats decide, not IO thread flags: the primary is lost within the debounce if no replica has heard from
+/// it, and alive but unreachable from the controller if one just has.
 #[test]
 fn heartbeats_count_and_thread_flags_do_not() {
     let mut watch = Watch::healthy();
@@ -138,14 +138,14 @@ fn heartbeats_count_and_thread_flags_do_not() {
         panic!("{:?}", watch.sight(LeaseSight::Renewed))
     };
     assert_eq!(alive, site(IAD));
-    assert!(detail.contains("has just heard of it"), "{detail}");
+    assert!(detail.contains("was recently in contact with it"), "{detail}");
     assert!(
         matches!(watch.sight(LeaseSight::Lapsed), PrimarySight::Lost(_)),
         "a primary that does not renew takes no writes, whatever its dump threads send"
     );
 }
 
-/// B38: after a site has been down for ten minutes, the loss of the primary is told after as many looks as without it.
+/// B38: a site that has been down for ten minutes does not slow the detection of a lost primary.
 #[test]
 fn a_second_fault_is_seen_as_fast_as_the_first() {
     let one = Watch::healthy().polls_until_lost(|name| if name == IAD { silent() } else { heard(name, 9_000) });
@@ -165,8 +165,8 @@ fn a_second_fault_is_seen_as_fast_as_the_first() {
     assert_eq!(one, two);
 }
 
-/// A server that answers "too many connections" is saturated: it lives, and is never failed over from for that. Without its lease it takes
-/// no writes either, and is lost to clients that want to write.
+/// A primary that responds with "too many connections" is saturated, not lost, unless its lease expires and it can no
+/// longer accept writes.
 #[test]
 fn a_saturated_primary_is_not_lost() {
     let mut watch = Watch::healthy();
@@ -181,8 +181,8 @@ fn a_saturated_primary_is_not_lost() {
     assert!(matches!(watch.sight(LeaseSight::Lapsed), PrimarySight::Lost(_)));
 }
 
-/// A lease that its own sidecar has released and one look without an answer are enough: mysqld's death is known at once. A
-/// released lease alone is not.
+/// A lease released by the sidecar plus one failed probe detects mysqld's death without debouncing; a released lease
+/// alone does not.
 #[test]
 fn a_death_that_the_sidecar_has_told_needs_no_debounce() {
     let mut watch = Watch::healthy();
@@ -194,8 +194,8 @@ fn a_death_that_the_sidecar_has_told_needs_no_debounce() {
     assert_eq!(lost.cause, EmergencyCause::PrimaryGone);
 }
 
-/// What is no loss: everything read-only, everything silent, two writable sites, a writable site that is never promoted, and no
-/// candidate to take over.
+/// These are not a lost primary: all sites read-only, all unreachable, two writable sites, a writable non-promotable
+/// site, and no candidate to take over.
 #[test]
 fn what_is_no_loss() {
     use PrimarySight::{ForeignWritable, NoPrimary, SplitBrain, TotalLoss};
@@ -206,7 +206,7 @@ fn what_is_no_loss() {
         (1, vec![(IAD, read_only())], NoPrimary),
         (5, none_but_a_reader, TotalLoss),
         (3, vec![(PDX, writable(PDX))], SplitBrain(vec![site(IAD), site(PDX)])),
-        // PF-TOP-06: at the first sight of it.
+        // PF-TOP-06: detected by the first probe.
         (1, vec![(FRA, writable(FRA))], ForeignWritable(vec![site(FRA)])),
         // No site could take over.
         (5, vec![(IAD, silent()), (PDX, silent())], NoPrimary),
@@ -217,8 +217,8 @@ fn what_is_no_loss() {
     }
 }
 
-/// X-OFF-01: a primary that no application gets into does not show as serving, so that it is opened again; a site that must never take
-/// writes is fenced all the same.
+/// X-OFF-01: a primary in offline mode does not count as serving, so that it is reopened; a site that must never accept
+/// writes still counts as writable, so that it is fenced.
 #[test]
 fn a_server_that_is_shut_serves_no_application() {
     let mut watch = Watch::healthy();
@@ -232,7 +232,8 @@ fn a_server_that_is_shut_serves_no_application() {
     assert_eq!(watch.state(AMS), SiteState::Writable);
 }
 
-/// X-NOW-01: a primary that only administrators can write to is none, so that it is opened again; beside a real one it is a second writer.
+/// X-NOW-01: a server that only administrators can write to does not count as the primary, so that it is reopened;
+/// beside a real primary it counts as a second writer.
 #[test]
 fn a_primary_that_applications_cannot_write_to_is_none() {
     let read_only = |name: &str| {
@@ -249,7 +250,8 @@ fn a_primary_that_applications_cannot_write_to_is_none() {
     assert!(matches!(sight, PrimarySight::SplitBrain(_)), "{sight:?}");
 }
 
-/// A server without `gtid_mode=ON` is told of at rest, by name and with what mends it, whatever its role. spec: X-GTID-01
+/// A server without `gtid_mode=ON` is reported outside any run, by name and with the fix, regardless of its role.
+/// spec: X-GTID-01
 #[test]
 fn a_server_without_gtids_is_told_at_rest() {
     for name in [IAD, PDX] {

@@ -1,15 +1,16 @@
-//! Semi-synchronous durability: whom a primary's commits wait for, and what that proves once it is lost.
+//! Semi-synchronous durability: which sites acknowledge a primary's commits, and what their state proves once the
+//! primary is lost.
 
-use bloodraven_failover::durability::{listed, quorum, revocable, told};
+use bloodraven_failover::durability::{listed, quorum, revocable, semi_sync_event};
 use bloodraven_failover::emergency::{Choice, choose};
 use bloodraven_types::emergency::{EmergencyWaiting, SurveyAnswer, Surveyed};
+use bloodraven_types::enums::{Durability, EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::group::{FailoverRecord, SemiSyncInForce, SemiSyncStatus, SiteStatus};
-use bloodraven_types::words::{Durability, EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::{EmergencyFailover, EventReason, Group, SiteName, SiteSpec};
 
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, server, servers, site};
 
-/// `iad` waits for one of `pdx` and `fra`.
+/// A group in which commits on `iad` wait for `wait_count` of `pdx` and `fra`.
 fn protected(wait_count: u32) -> Group {
     let mut group = groups::orders();
     group.spec.durability = Durability::SemiSync;
@@ -25,8 +26,8 @@ fn protected(wait_count: u32) -> Group {
     group
 }
 
-/// All ackers but `waitCount − 1` have to be stopped; the primary itself is none of them, and the smaller of the count that is set
-/// up and the one that is asked for binds. spec: X-LEASE-01
+/// All but `waitCount − 1` ackers must be stopped, excluding the primary and using the smaller of the applied and the
+/// requested count. spec: X-LEASE-01
 #[test]
 fn enough_ackers_are_all_but_the_spared_ones() {
     let needed = |group: &Group| quorum(group, &site(IAD)).map(|quorum| (quorum.ackers.len(), quorum.needed));
@@ -57,7 +58,7 @@ fn enough_ackers_are_all_but_the_spared_ones() {
     assert_eq!(needed(&asynchronous), None, "no commit waits for an acker any more");
 }
 
-/// Only the server whose commits were seen to wait can be stopped by its ackers. spec: X-LEASE-01
+/// Stopping the ackers only stops the server whose commits were seen to wait for them. spec: X-LEASE-01
 #[test]
 fn another_server_is_not_stopped_by_them() {
     let group = protected(1);
@@ -74,7 +75,8 @@ fn another_server_is_not_stopped_by_them() {
     );
 }
 
-/// `iad` is lost, and these sites answer with this many of its transactions; the others are silent.
+/// A survey after the loss of `iad`. The sites in `answers` have received the given number of its transactions; the
+/// others are unreachable.
 fn survey(wait_count: u32, answers: &[(&str, u64)]) -> (Group, Surveyed) {
     let mut group = protected(wait_count);
     let run = serde_json::json!({
@@ -94,7 +96,7 @@ fn survey(wait_count: u32, answers: &[(&str, u64)]) -> (Group, Surveyed) {
     (group, Surveyed { sites })
 }
 
-/// Which site is promoted, whatever the lease says, and what is told when none is.
+/// The site that is promoted regardless of the lease, or the reason to wait.
 fn chosen(group: &Group, surveyed: &Surveyed, by_name: Option<&str>) -> Result<SiteName, EmergencyWaiting> {
     match choose(group, surveyed, true, by_name.map(site).as_ref()).choice {
         Choice::Promote { site, .. } => Ok(site),
@@ -102,7 +104,8 @@ fn chosen(group: &Group, surveyed: &Surveyed, by_name: Option<&str>) -> Result<S
     }
 }
 
-/// An acker may have what is lost, which is said: only a site that an administrator names is promoted.
+/// Asserts that the failover waits for an acker that may have missing transactions, unless an administrator names a
+/// site.
 fn assert_waits_for_ackers(group: &Group, surveyed: &Surveyed, says: &str) {
     let told = chosen(group, surveyed, None).unwrap_err();
     assert_eq!(told.reason, EmergencyWaitReason::AckersSilent);
@@ -110,7 +113,8 @@ fn assert_waits_for_ackers(group: &Group, surveyed: &Surveyed, says: &str) {
     assert_eq!(chosen(group, surveyed, Some(PDX)), Ok(site(PDX)));
 }
 
-/// What a site that is never promoted has acknowledged alone is brought to the target before that is promoted. spec: SB-05
+/// Transactions that only a non-promotable site acknowledged are fetched to the target before the promotion.
+/// spec: SB-05
 #[test]
 fn the_target_gets_what_another_acker_has() {
     let (group, surveyed) = survey(1, &[(PDX, 99), (FRA, 101)]);
@@ -130,8 +134,8 @@ fn the_target_gets_what_another_acker_has() {
     assert!(left_behind.is_empty(), "{left_behind}");
 }
 
-/// Where commits wait for no acker, what only a disaster recovery site still has of the lost primary is fetched too, unless that was tried in vain,
-/// the site has parted, or it has writes of another origin to give.
+/// With asynchronous replication, the lost primary's transactions that only a disaster recovery site has are fetched
+/// too, unless that already failed, the site has diverged, or it has transactions of another origin.
 #[test]
 fn what_survives_anywhere_is_fetched() {
     let fetched = |change: &dyn Fn(&mut Group, &mut Surveyed)| {
@@ -170,8 +174,8 @@ fn executed(surveyed: &mut Surveyed, name: &str, set: &str) {
     }
 }
 
-/// While silent ackers may have what no other site has, only a site that an administrator names is promoted.
-/// spec: SB-05
+/// While unreachable ackers may have transactions that no other site has, only a site that an administrator names is
+/// promoted. spec: SB-05
 #[test]
 fn silent_ackers_are_waited_for() {
     let (group, surveyed) = survey(1, &[(PDX, 99)]);
@@ -185,7 +189,8 @@ fn silent_ackers_are_waited_for() {
     assert_eq!(chosen(&group, &surveyed, Some(PDX)), Ok(site(PDX)));
 }
 
-/// `name` is back after a start of its server, with what it had applied and without having heard of a source.
+/// Makes `name` a restarted server that kept its applied transactions, lost its relay log and has not heard from a
+/// source.
 fn started_anew(surveyed: &mut Surveyed, name: &str) {
     for site in &mut surveyed.sites {
         if let SurveyAnswer::Answered {
@@ -199,8 +204,8 @@ fn started_anew(surveyed: &mut Surveyed, name: &str) {
     }
 }
 
-/// An acker whose server has started anew and has heard of no source since may have lost what it acknowledged: it counts as silent, unless
-/// the old primary itself answers, who knows everything. A human may still choose. spec: X-ACK-01
+/// An acker that restarted and has not heard from a source since may have lost acknowledged transactions, so it counts
+/// as unreachable unless the old primary itself responds. An administrator can still name a site. spec: X-ACK-01
 #[test]
 fn an_acker_that_started_anew_tells_nothing() {
     let (group, mut surveyed) = survey(1, &[(PDX, 99), (FRA, 99)]);
@@ -217,8 +222,9 @@ fn an_acker_that_started_anew_tells_nothing() {
     );
 }
 
-/// What the primary was seen to have committed had been acknowledged: where no site that answers has it, an acker has started anew, has heard of
-/// the primary again and was still fetching. Only a site that an administrator names is promoted. spec: X-ACK-01
+/// If no responding site has a transaction that the primary was seen to commit, only a site that an administrator names
+/// is promoted. The transaction was acknowledged, so an acker must have restarted, reconnected and still been fetching.
+/// spec: X-ACK-01
 #[test]
 fn what_the_primary_had_committed_must_be_there() {
     let (mut group, mut surveyed) = survey(1, &[(PDX, 90), (FRA, 80)]);
@@ -228,8 +234,8 @@ fn what_the_primary_had_committed_must_be_there() {
     assert_eq!(chosen(&group, &surveyed, None), Ok(site(PDX)));
 }
 
-/// Between equals a primary that is only read-only keeps its role, and whichever site the promoter has just failed to reach comes
-/// last. spec: X-NOW-01
+/// Among equal candidates, a primary that is merely read-only keeps its role, and the site that the promoter just
+/// failed to reach ranks last. spec: X-NOW-01
 #[test]
 fn a_site_that_the_promoter_cannot_reach_comes_last() {
     for cause in [EmergencyCause::NoWriter, EmergencyCause::PrimaryGone] {
@@ -245,8 +251,8 @@ fn a_site_that_the_promoter_cannot_reach_comes_last() {
     }
 }
 
-/// A site that an emergency has opened, and that has lost its lease again within a minute, comes after its equals; not one that has just
-/// become primary by a planned failover, nor one that has kept the role for longer. spec: X-NOW-01
+/// A site that was promoted by an emergency failover and lost its lease within a minute ranks below its equals, unlike
+/// one that was promoted by a planned failover or kept the role for longer. spec: X-NOW-01
 #[test]
 fn a_site_that_could_not_keep_the_lease_comes_later() {
     let (mut group, surveyed) = survey(1, &[(IAD, 99), (PDX, 99)]);
@@ -263,8 +269,8 @@ fn a_site_that_could_not_keep_the_lease_comes_later() {
     }
 }
 
-/// What a look has seen as received is remembered on the record: when a later one lacks it, no site is promoted and the set is named; a site that has
-/// applied it, or shows it again, tells of everything as before. spec: X-ACK-01
+/// Received transactions seen by a survey are recorded. If a later survey lacks them, no site is promoted and the
+/// missing set is reported, until a site has applied them or shows them again. spec: X-ACK-01
 #[test]
 fn what_was_received_once_must_not_be_missing() {
     let (mut group, surveyed) = survey(1, &[(PDX, 99), (FRA, 90)]);
@@ -289,7 +295,7 @@ fn what_was_received_once_must_not_be_missing() {
     assert_eq!(chosen(&group, &again, None), Ok(site(PDX)), "it was applied before");
 }
 
-/// A site is listed once, and no longer once it was seen not to acknowledge.
+/// An acker is listed once, and removed once it is seen not to acknowledge.
 #[test]
 fn sites_are_listed_once() {
     let once = listed(None, &site(PDX), true);
@@ -301,7 +307,7 @@ fn sites_are_listed_once() {
     assert_eq!(listed(Some(&twice), &site(PDX), false), SemiSyncStatus::default());
 }
 
-/// What keeps a site from doing its part is told once, and that it is over too.
+/// A site's semi-synchronous replication problem is reported once, and so is its resolution.
 #[test]
 fn a_problem_is_told_once() {
     let of = |problem: Option<&str>| SiteStatus {
@@ -309,7 +315,7 @@ fn a_problem_is_told_once() {
         semi_sync_problem: problem.map(str::to_owned),
         ..SiteStatus::default()
     };
-    let reason = |before: Option<&SiteStatus>, now: &SiteStatus| told(before, now).map(|(reason, _)| reason);
+    let reason = |before: Option<&SiteStatus>, now: &SiteStatus| semi_sync_event(before, now).map(|(reason, _)| reason);
     let broken = of(Some("the plugin is not loaded"));
     assert_eq!(reason(None, &broken), Some(EventReason::SemiSyncDegraded));
     assert_eq!(reason(Some(&broken), &broken), None);

@@ -1,13 +1,13 @@
-//! The machine of an emergency: its order, what it waits for, crashes, and that no way leads to a promotion without proof.
+//! The emergency failover state machine: step order, waits, crash recovery, and no promotion without proof.
 
-use bloodraven_failover::claim::{self, Claim};
-use bloodraven_failover::emergency::{Input, can_deal_with, check_claimed, commands, is_news};
+use bloodraven_failover::emergency::{Input, can_handle_loss, check_claimed, commands, should_report_loss};
+use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_types::annotation::{EMERGENCY_CHOICE, EMERGENCY_WITHOUT_LEASE};
 use bloodraven_types::emergency::{
     LeaseRevoked, LeaseSight, PrimaryBack, PrimaryLost, StopProof, Surveyed, WriterStopped,
 };
+use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason, Unpromotable};
 use bloodraven_types::group::{ClaimKind, FailoverRecord};
-use bloodraven_types::words::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason, Unpromotable};
 use bloodraven_types::{
     Command, ConfigDuration, Epoch, EventReason, Group, HolderIdentity, LeaseEpoch, RunId, RunRef, StepState,
 };
@@ -20,8 +20,8 @@ use crate::kit::scene::{
 };
 use crate::kit::{IAD, PDX, at, groups, gtids, server, servers, site};
 
-/// PF-TOP-01: claim, revocation, proof, choice, relay log, promotion, record, publication; the failover is recorded with time,
-/// target and watermark in the write that gives the claim back, and the Events tell it.
+/// PF-TOP-01: the steps are claim, revocation, proof, choice, relay log, promotion, record and publication, with
+/// Events; the write that releases the claim also records the failover's time, target and watermark.
 #[test]
 fn an_emergency_goes_its_way_in_the_order_of_the_architecture() {
     let mut scene = Scene::new();
@@ -77,8 +77,8 @@ fn an_emergency_goes_its_way_in_the_order_of_the_architecture() {
     );
 }
 
-/// Where the loss named no site, the holder of the revoked lease was the primary: whose acknowledgements count follows from that.
-/// spec: X-ACK-01
+/// If the loss report names no site, the holder of the revoked lease is taken as the source, which determines whose
+/// acknowledgements count. spec: X-ACK-01
 #[test]
 fn the_lease_names_the_primary_that_the_loss_did_not_name() {
     let mut scene = Scene::new();
@@ -102,13 +102,13 @@ fn the_lease_names_the_primary_that_the_loss_did_not_name() {
     );
 }
 
-/// The new primary is lost before it was published: the emergency ends with that warning, and the next telling begins another.
-/// spec: X-NOW-01
+/// If the new primary is lost before it is published, the emergency failover ends and the next loss report starts
+/// another. spec: X-NOW-01
 #[test]
 fn a_loss_while_publishing_is_not_kept_waiting() {
     let mut scene = Scene::at_phase(EmergencyPhase::Publishing);
     let of = |name| loss(name, EmergencyCause::PrimaryUnreachable, LeaseSight::Lapsed);
-    assert!(!is_news(&scene.group, &of(IAD)) && is_news(&scene.group, &of(PDX)));
+    assert!(!should_report_loss(&scene.group, &of(IAD)) && should_report_loss(&scene.group, &of(PDX)));
     scene.tell(told(501, of(IAD)));
     assert_eq!(scene.phase(), EmergencyPhase::Publishing, "an old word");
     scene.tell(told(502, of(PDX)));
@@ -118,8 +118,8 @@ fn a_loss_while_publishing_is_not_kept_waiting() {
     assert_eq!((scene.phase(), source), (EmergencyPhase::Revoking, Some(site(PDX))));
 }
 
-/// X-LEASE-01: in every phase, whatever is told in whatever order, a command to promote is derived only from a record that
-/// carries the proof that the old writer has stopped, and under the run's own claim. 20,000 walks.
+/// X-LEASE-01: in 20,000 random input sequences, a promotion command is derived only under the run's own claim and from
+/// a record that proves the old writer has stopped.
 #[test]
 fn nothing_is_promoted_without_proof() {
     let inputs = every_input();
@@ -153,8 +153,7 @@ fn nothing_is_promoted_without_proof() {
     assert!(promotions > 1000, "{promotions}: the walks reach what they are about");
 }
 
-/// Recovery is replay: in each phase the commands of the record are the same when it is read again, and a repeated fact
-/// changes nothing that it has changed before.
+/// Recovery is replay: in each phase, a reread record yields the same commands, and a tick changes nothing.
 #[test]
 fn a_restart_gives_the_same_commands() {
     for phase in EmergencyPhase::ALL {
@@ -170,8 +169,8 @@ fn a_restart_gives_the_same_commands() {
     }
 }
 
-/// Each phase has a place for some inputs and names itself in the refusal of the others; nothing panics, and every write moves
-/// the revision by one.
+/// Each phase accepts an input or rejects it with the phase's name, without panicking, and every write increments the
+/// revision by one.
 #[test]
 fn every_input_meets_every_phase() {
     for phase in EmergencyPhase::ALL {
@@ -189,7 +188,8 @@ fn every_input_meets_every_phase() {
     }
 }
 
-/// X-BUS-01: a loss that is told once more after its emergency has ended begins no second one under the same id; another one does.
+/// X-BUS-01: a loss report redelivered after its emergency failover ended starts no second run, but a report with a new
+/// ID does.
 #[test]
 fn a_repeated_loss_begins_nothing() {
     let mut scene = Scene::at_phase(EmergencyPhase::Ended);
@@ -204,7 +204,8 @@ fn a_repeated_loss_begins_nothing() {
     assert_eq!(scene.phase(), EmergencyPhase::Revoking);
 }
 
-/// PF-HLD-01, PF-CLM-02: a hold keeps an emergency from starting, visibly, and it starts by itself once the hold is gone.
+/// PF-HLD-01, PF-CLM-02: a hold blocks an emergency failover and is reported, and the failover starts automatically
+/// once the hold is gone.
 #[test]
 fn a_hold_is_waited_for_and_the_emergency_starts_when_it_goes() {
     let mut scene = Scene::new();
@@ -219,7 +220,7 @@ fn a_hold_is_waited_for_and_the_emergency_starts_when_it_goes() {
     assert_eq!(scene.phase(), EmergencyPhase::Revoking);
 }
 
-/// The primary comes back while nothing is owned: the record ends, and nothing was changed.
+/// If the primary returns before anything was changed, the emergency failover ends as `NotNeeded`.
 #[test]
 fn a_primary_that_is_back_ends_an_emergency_that_has_changed_nothing() {
     for phase in [EmergencyPhase::Detected, EmergencyPhase::Revoking] {
@@ -231,8 +232,9 @@ fn a_primary_that_is_back_ends_an_emergency_that_has_changed_nothing() {
     }
 }
 
-/// PF-TOP-01, X-NOW-01: within the cooldown a site that may take writes is not failed over from; one whose lease has lapsed or was released,
-/// or that was seen gone or read-only, is: neither a second real failure nor a group without a writer is held for five minutes.
+/// PF-TOP-01, X-NOW-01: the cooldown blocks an emergency failover only while the lost primary may still accept writes.
+/// It does not apply if the lease expired or was released, or the primary was seen gone or read-only, so a real outage
+/// never waits five minutes.
 #[test]
 fn the_cooldown_holds_only_while_the_lost_primary_may_live() {
     use EmergencyCause::{NoWriter, PrimaryGone, PrimaryUnreachable};
@@ -258,8 +260,8 @@ fn the_cooldown_holds_only_while_the_lost_primary_may_live() {
     }
 }
 
-/// SB-04: without a write lease a loss is left to an administrator. Only a group whose lease is switched off, and that says so once more, has its
-/// primary replaced without proof: that is how it can be shown what the lease is for.
+/// SB-04: without a write lease, a lost primary is left to an administrator. It is replaced without proof only if the
+/// lease is disabled and an annotation opts in, which exists to demonstrate why the lease is needed.
 #[test]
 fn only_a_group_that_asks_for_it_does_without_proof() {
     let mut group = Scene::new().group;
@@ -272,13 +274,13 @@ fn only_a_group_that_asks_for_it_does_without_proof() {
             group.annotations.insert(key, "true".to_owned());
         }
         assert_eq!(
-            can_deal_with(&group, &loss(LeaseSight::None)),
+            can_handle_loss(&group, &loss(LeaseSight::None)),
             expected,
             "{enabled} {says_so}"
         );
-        assert!(can_deal_with(&group, &loss(LeaseSight::Lapsed)));
+        assert!(can_handle_loss(&group, &loss(LeaseSight::Lapsed)));
     }
-    // With the lease switched on and missing, the emergency is recorded and owns nothing, whatever the annotation says.
+    // If the lease is enabled but missing, the run is recorded but takes no claim, regardless of the annotation.
     group.spec.write_lease.enabled = true;
     let input = bloodraven_failover::emergency::Input::Lost {
         run_id: bloodraven_types::RunId::UNKNOWN,
@@ -299,7 +301,8 @@ fn only_a_group_that_asks_for_it_does_without_proof() {
     );
 }
 
-/// A relay log that cannot be applied is refused with the loss named, and tried again by the next survey; the wait is told once.
+/// A relay log that cannot be applied is reported once, with the transactions at risk, and retried after the next
+/// survey.
 #[test]
 fn a_relay_log_that_cannot_be_applied_is_named_and_tried_again() {
     let mut scene = Scene::at_phase(EmergencyPhase::DrainingRelay);
@@ -331,8 +334,8 @@ fn a_relay_log_that_cannot_be_applied_is_named_and_tried_again() {
     assert_eq!(scene.run().wait_reason, None);
 }
 
-/// An administrator need not wait for a target that has an hour of transactions to apply: another site that could be promoted is chosen in its
-/// place. One that could not be is no reason to begin anew.
+/// An administrator can choose another promotable site while the target is still applying its backlog; choosing a
+/// non-promotable site does not restart the survey.
 #[test]
 fn another_site_is_chosen_while_the_target_applies() {
     for (reason, phase) in [
@@ -352,8 +355,8 @@ fn another_site_is_chosen_while_the_target_applies() {
     }
 }
 
-/// A promoted site that is lost before it was confirmed is a primary with a lease of its own: its lease is revoked
-/// before another one is chosen. A lease that another program has written is revoked anew as well.
+/// If a promoted site is lost before confirmation, its own lease is revoked before another site is chosen; a lease that
+/// another controller wrote is also revoked again.
 #[test]
 fn a_lost_target_is_the_next_primary_to_be_lost() {
     let mut scene = Scene::at_phase(EmergencyPhase::Promoting);
@@ -373,8 +376,8 @@ fn a_lost_target_is_the_next_primary_to_be_lost() {
     assert!(scene.run().lease.is_none());
 }
 
-/// A promoted site that only the promoter had lost takes writes: it is recorded as the primary and published, so that no later decision goes
-/// by the failover before it. spec: PF-TOP-01
+/// A promoted site that turns out to be writable after the promoter lost contact is recorded and published, so that
+/// later decisions do not use the previous failover record. spec: PF-TOP-01
 #[test]
 fn a_promoted_site_that_is_back_is_recorded() {
     let mut scene = Scene::at_phase(EmergencyPhase::Promoting);
@@ -388,7 +391,7 @@ fn a_promoted_site_that_is_back_is_recorded() {
     assert_eq!(scene.outcome(), EmergencyOutcome::Promoted);
 }
 
-/// A failover record that names a site which has left the group keeps no later emergency from beginning. spec: X-NOW-01
+/// A failover record that names a removed site does not block a later emergency failover. spec: X-NOW-01
 #[test]
 fn a_record_of_a_site_that_left_is_no_obstacle() {
     let mut scene = Scene::new();
@@ -401,7 +404,7 @@ fn a_record_of_a_site_that_left_is_no_obstacle() {
     assert_eq!(scene.phase(), EmergencyPhase::Revoking);
 }
 
-/// B11: histories that have parted are promoted only by a human's choice that names this run; a choice for another run is none.
+/// B11: with diverged histories, a site is promoted only by an administrator's choice that names this run.
 #[test]
 fn parted_histories_need_a_human() {
     let mut scene = Scene::at_phase(EmergencyPhase::Surveying);
@@ -419,11 +422,11 @@ fn parted_histories_need_a_human() {
     );
     let detail = scene.run().wait_detail.clone().unwrap();
     assert!(
-        detail.contains(&format!("\"pdx\" alone has 3 transactions ({}:1-3)", server(PDX))),
+        detail.contains(&format!("only \"pdx\" has 3 transactions ({}:1-3)", server(PDX))),
         "{detail}"
     );
     assert!(
-        detail.contains(&format!("\"iad\" alone has 5 transactions ({})", gtids(IAD, "101-105"))),
+        detail.contains(&format!("only \"iad\" has 5 transactions ({})", gtids(IAD, "101-105"))),
         "{detail}"
     );
     let choice = |run: RunId| Some((EMERGENCY_CHOICE.to_owned(), format!("{run}:site=pdx")));
@@ -438,7 +441,8 @@ fn parted_histories_need_a_human() {
     assert!(scene.events().contains(&EventReason::DataLossDetected));
 }
 
-/// A claim that another program has taken ends the emergency: nothing more is sent, and the other's claim stays.
+/// If another controller takes the claim, the emergency failover ends without further commands and leaves that claim in
+/// place.
 #[test]
 fn another_claim_ends_the_emergency() {
     let mut scene = Scene::at_phase(EmergencyPhase::Promoting);
@@ -456,7 +460,7 @@ fn another_claim_ends_the_emergency() {
     );
 }
 
-/// Labels that could not be moved are named where the emergency has ended. spec: PF-PUB-02
+/// Role labels that could not be updated are reported in the final message. spec: PF-PUB-02
 #[test]
 fn labels_that_are_left_are_named_at_the_end() {
     let mut scene = Scene::at_phase(EmergencyPhase::Publishing);
@@ -468,11 +472,11 @@ fn labels_that_are_left_are_named_at_the_end() {
     assert_eq!(scene.outcome(), EmergencyOutcome::Promoted);
     assert_eq!(
         scene.run().message,
-        "promoted \"pdx\"; the role labels are still to be moved: pods of \"pdx\": 403"
+        "promoted \"pdx\"; the role labels have not been updated yet: pods of \"pdx\": 403"
     );
 }
 
-/// Publication that no program carries out does not keep the run for ever: it ends with the warning, and the claim was free before.
+/// If no controller publishes the new primary, the run times out and ends with a warning.
 #[test]
 fn an_unpublished_emergency_ends_with_a_warning() {
     let mut scene = Scene::at_phase(EmergencyPhase::Publishing);

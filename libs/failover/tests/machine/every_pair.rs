@@ -1,4 +1,5 @@
-//! Every phase against every input: a write, nothing, or no place; never a panic, and no place leaves everything as it was.
+//! Every phase against every input: the result is a write, a no-op, or a rejection that changes nothing, and never a
+//! panic.
 
 use bloodraven_failover::{Input, Verdict, step};
 use bloodraven_types::record::PlannedFailover;
@@ -6,7 +7,7 @@ use bloodraven_types::{Outcome, Phase, Reason};
 
 use crate::kit::{World, at, facts};
 
-/// The facts that a phase has a place for, besides ticks and requests, which have one everywhere.
+/// The facts that a phase accepts, besides ticks and requests, which every phase accepts.
 fn place_for(phase: Phase) -> &'static [&'static str] {
     match phase {
         Phase::Admitting => &["granted", "waiting", "refused"],
@@ -24,7 +25,7 @@ fn place_for(phase: Phase) -> &'static [&'static str] {
     }
 }
 
-/// Each phase takes its own facts and no others, at any time, and without a run there is a place for none. spec: PF-DUR-12
+/// Each phase accepts only its own facts, at any time, and without a run only a request is accepted. spec: PF-DUR-12
 #[test]
 fn each_phase_takes_its_own_facts_and_no_others() {
     for phase in Phase::ALL.iter().copied() {
@@ -51,7 +52,7 @@ fn each_phase_takes_its_own_facts_and_no_others() {
         .for_each(|fact| World::orders().no_place_for(fact));
 }
 
-/// A takeover that nothing has asked for yet, and a look at the offsets that comes after the takeover was asked for, change nothing.
+/// A takeover result before the takeover was requested, or an offset report after it, changes nothing.
 #[test]
 fn cache_facts_of_the_other_phase_change_nothing() {
     let late = [
@@ -70,8 +71,7 @@ fn cache_facts_of_the_other_phase_change_nothing() {
     }
 }
 
-/// A run that has ended ignores everything that is told of it, in order, reversed and again: not one write.
-/// report: B52
+/// A finished run ignores every fact, in order, reversed and repeated, without a write. report: B52
 #[test]
 fn an_ended_run_ignores_every_fact() {
     for phase in [Phase::Succeeded, Phase::Failed] {
@@ -90,7 +90,7 @@ fn an_ended_run_ignores_every_fact() {
     }
 }
 
-/// A record that lacks what its phase rests on ends as our own fault, whatever comes in, and nothing is sent for it.
+/// A record that lacks the data its phase depends on ends with `InternalError` and yields no promotion command.
 /// spec: PF-OBS-01
 #[test]
 fn a_record_that_contradicts_itself_ends() {

@@ -1,4 +1,4 @@
-//! The claim's taking, the fence and the drain.
+//! Taking the claim, fencing and draining.
 
 use bloodraven_types::annotation::LAST_FAILOVER;
 use bloodraven_types::fact::{Drained, Fact};
@@ -7,8 +7,8 @@ use bloodraven_types::{Command, EventReason, Outcome, Phase, Reason, StepState, 
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, gtids, server, site};
 
-/// One write takes the claim and announces the fence; the command to fence follows from that record and carries its server.
-/// spec: PF-FEN-01, PF-CLM-01, PF-DUR-01
+/// One write takes the claim and records the fence intent, and the fence command derived from that record names the
+/// server. spec: PF-FEN-01, PF-CLM-01, PF-DUR-01
 #[test]
 fn one_write_takes_the_claim_and_announces_the_fence() {
     let mut world = World::orders();
@@ -50,8 +50,7 @@ fn one_write_takes_the_claim_and_announces_the_fence() {
     }
 }
 
-/// The fence's proof puts its set on the record, and only then is anything asked for that rests on it.
-/// spec: PF-FEN-04, PF-DRN-01
+/// The fenced GTID set is recorded before any command that depends on it is issued. spec: PF-FEN-04, PF-DRN-01
 #[test]
 fn the_fenced_set_is_on_the_record_before_anything_rests_on_it() {
     let mut world = World::at_phase(Phase::Fencing);
@@ -73,7 +72,7 @@ fn the_fenced_set_is_on_the_record_before_anything_rests_on_it() {
     assert_eq!(look.gtid_set, facts::fenced_set());
 }
 
-/// An empty fenced set is valid: a target with an empty set holds it, one with any transaction does not.
+/// An empty fenced set is valid: a target with an empty set has caught up, and one with any transaction has diverged.
 /// spec: PF-FEN-04, PF-LAG-02 report: B06
 #[test]
 fn an_empty_fenced_set_is_valid() {
@@ -88,7 +87,7 @@ fn an_empty_fenced_set_is_valid() {
     assert_eq!(diverged.turned_back_for(), Reason::DivergentTarget);
 }
 
-/// A fence that is reported by another server than the intended one is no fence of the run. spec: PF-FEN-05
+/// A fence reported by a server other than the intended one does not count as the run's fence. spec: PF-FEN-05
 #[test]
 fn a_fence_of_another_server_is_no_fence() {
     let mut world = World::at_phase(Phase::Fencing);
@@ -97,8 +96,8 @@ fn a_fence_of_another_server_is_no_fence() {
     assert_eq!(world.run().fence.as_ref().unwrap().state, StepState::Intended);
 }
 
-/// A source found replaced or read-only before the fence turns the run back, and such a read-only source is not the run's to
-/// open. spec: PF-FEN-05, PF-RBK-06
+/// A source found replaced or read-only before the fence rolls the run back, and the run may not make that source
+/// writable. spec: PF-FEN-05, PF-RBK-06
 #[test]
 fn authority_lost_before_the_fence_leaves_the_source_alone() {
     let mut world = World::at_phase(Phase::Fencing);
@@ -109,8 +108,7 @@ fn authority_lost_before_the_fence_leaves_the_source_alone() {
     assert_eq!(command.target_server_uuid, None);
 }
 
-/// The fence has thirty seconds from its intent; the status writer gives the fencer a moment longer to say what happened.
-/// spec: PF-FEN-03
+/// The fence times out 30 seconds after its intent, plus a short grace period for the fencer to report. spec: PF-FEN-03
 #[test]
 fn a_fence_that_is_not_proven_fails() {
     let mut world = World::at_phase(Phase::Fencing);
@@ -126,8 +124,8 @@ fn a_fence_that_is_not_proven_fails() {
     assert_eq!(command.gtid_set, None);
 }
 
-/// The drain ends either way, with what it left on the record; what cannot be read is left unset and said so.
-/// spec: PF-DRN-01, PF-DRN-02
+/// The drain completes whether or not connections remain and records their count; an unreadable count is left unset and
+/// reported. spec: PF-DRN-01, PF-DRN-02
 #[test]
 fn the_drain_ends_either_way() {
     let ways = [
@@ -156,8 +154,8 @@ fn the_drain_ends_either_way() {
     }
 }
 
-/// A fencer that says nothing does not hold the run up: it goes on once the drain's timeout is over and a source that fell
-/// silent at its end would be lost. spec: PF-DRN-02, PF-LOS-01
+/// If the fencer never reports, the run proceeds after the drain timeout plus the time needed to detect a lost source.
+/// spec: PF-DRN-02, PF-LOS-01
 #[test]
 fn a_silent_drain_does_not_hold_the_run_up() {
     let mut world = World::at_phase(Phase::Draining);
@@ -169,7 +167,8 @@ fn a_silent_drain_does_not_hold_the_run_up() {
     assert!(world.run().message.contains("are unknown"));
 }
 
-/// Peers that were silent at the grant or right after the fence are a warning of every end. spec: PF-ADM-13
+/// Peers that were unreachable at the grant or right after the fence produce a warning in every outcome.
+/// spec: PF-ADM-13
 #[test]
 fn silent_peers_are_a_warning_of_every_end() {
     let mut fenced = World::at_phase(Phase::Fencing);
@@ -213,7 +212,7 @@ fn silent_peers_are_a_warning_of_every_end() {
     }
 }
 
-/// A failover record that cannot be read when the claim is to be taken refuses the run: there is no baseline to take.
+/// A failover record that is unreadable when the claim is taken rejects the run, because there is no baseline.
 /// spec: PF-ADM-02
 #[test]
 fn no_claim_is_taken_on_an_unreadable_baseline() {

@@ -1,14 +1,14 @@
-//! The assessment of each site's fitness: harmful settings, what is remembered after them, lag, and commits that hang.
+//! Site fitness assessment: harmful settings, their lasting effects, lag, and stalled commits.
 
 use std::time::Duration;
 
 use bloodraven_failover::fitness::settings::{Settings, assess};
 use bloodraven_failover::fitness::{self, Inspection, Tracker, code};
-use bloodraven_failover::reclone::{self, Asked};
+use bloodraven_failover::repair::reclone::{self, Asked};
 use bloodraven_types::annotation::ACCEPTED_DATA;
+use bloodraven_types::enums::Durability;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::inspection::{CommitActivity, CommitWait, ServerSettings, WaitingCommit};
-use bloodraven_types::words::Durability;
 use bloodraven_types::{Group, RecloneRequest};
 
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, servers, site};
@@ -31,7 +31,7 @@ impl Monitor {
         }
     }
 
-    /// Replaces the process, which keeps only the status.
+    /// Simulates a process restart, which only the status survives.
     fn restart(&mut self) {
         self.tracker = Tracker::new(&self.group);
     }
@@ -92,7 +92,8 @@ fn problems_of(name: &str, settings: ServerSettings) -> Vec<SiteProblem> {
     assess(&group, group.site(&site(name)).unwrap(), &all, Some(&site(IAD)))
 }
 
-/// Every variable that lets a server skip or hide changes rules a candidate out and is named, and its safe value does not.
+/// Every variable that lets a server skip or hide changes rules out a candidate and is named, unless it has a safe
+/// value.
 #[test]
 fn harmful_variables_rule_out_a_candidate() {
     let cases = [
@@ -130,7 +131,8 @@ fn a_filter_affects_each_role_differently() {
     assert_eq!(jobs(AMS), [SiteJob::Donor]);
 }
 
-/// A removed filter is remembered, also by the next process, until the data is accepted; that does not cover a later filter.
+/// A removed filter is remembered across restarts until the data is accepted, and the acceptance does not cover a later
+/// filter.
 #[test]
 fn a_removed_filter_is_remembered_until_the_data_is_accepted() {
     let mut monitor = Monitor::new();
@@ -152,7 +154,7 @@ fn a_removed_filter_is_remembered_until_the_data_is_accepted() {
     assert_eq!(monitor.codes(PDX), [code::DATA_MAY_DIFFER]);
 }
 
-/// A filter under which no transaction was applied leaves nothing behind.
+/// A filter under which no transaction was applied is forgotten once it is removed.
 #[test]
 fn an_unused_filter_is_forgotten() {
     let mut monitor = Monitor::new();
@@ -162,7 +164,7 @@ fn an_unused_filter_is_forgotten() {
     assert!(monitor.codes(PDX).is_empty());
 }
 
-/// After a reset of the primary its replicas stay unfit, even when it has passed its old transaction number.
+/// After a reset of the primary, its replicas stay unfit even once the primary passes its old transaction number.
 #[test]
 fn a_reset_of_the_primary_outlasts_its_old_number() {
     let mut monitor = Monitor::new();
@@ -175,7 +177,7 @@ fn a_reset_of_the_primary_outlasts_its_old_number() {
     assert_eq!(monitor.codes(PDX), [code::SOURCE_HISTORY_SHRANK]);
 }
 
-/// A replica that stays ahead of the primary's own GTIDs is remembered, and one that seems ahead once is not.
+/// A replica that stays ahead of the primary's own GTIDs is remembered, but one that appears ahead only once is not.
 #[test]
 fn only_a_lasting_lead_is_remembered() {
     for (primary, is_remembered) in [([5, 9], false), ([5, 6], true)] {
@@ -191,7 +193,7 @@ fn only_a_lasting_lead_is_remembered() {
     }
 }
 
-/// A `RESET` statement between two polls counts only if the binary log began again.
+/// A `RESET` statement between two polls counts only if it reset the binary log.
 #[test]
 fn only_a_reset_of_the_binary_log_counts() {
     let log = |reset_count, event: &str| {
@@ -208,7 +210,8 @@ fn only_a_reset_of_the_binary_log_counts() {
     }
 }
 
-/// The last site that acknowledges commits is not recloned, since the clone would wait for the commits that wait for it.
+/// The last site that acknowledges commits is not recloned, because the clone and the commits would wait for each
+/// other.
 #[test]
 fn the_last_acknowledger_is_not_recloned() {
     let mut group = groups::orders();
@@ -235,7 +238,8 @@ fn a_replica_that_receives_nothing_becomes_stale() {
     }
 }
 
-/// A waiting commit leads to a failover only if no commit completes for the whole limit, and never under a global read lock.
+/// A waiting commit leads to a failover only if no commit completes for the whole limit, and never under a global read
+/// lock.
 #[test]
 fn only_a_lasting_stall_leads_to_a_failover() {
     for (cause, progress, is_due) in [

@@ -1,6 +1,6 @@
-//! The pre-write gate, and how far an interrupted promotion got, judged on what the servers answer.
+//! The pre-write gate and the progress of an interrupted promotion, evaluated from the servers' responses.
 
-use bloodraven_failover::judge::{
+use bloodraven_failover::checks::judge::{
     Answers, Bound, GateRefusal, Peers, TargetState, gate, peers, promotable, target_state,
 };
 use bloodraven_gtid::GtidSet;
@@ -10,7 +10,7 @@ use bloodraven_types::{Reason, SiteRole};
 use crate::kit::servers::{answer, channel, detached, fenced, primary, replica, silence};
 use crate::kit::{AMS, FRA, IAD, PDX, facts, groups, gtids, server, site};
 
-/// A promotion that is bound to the servers of `iad` and `pdx` and to that fenced set.
+/// A promotion bound to the servers of `iad` and `pdx` and to the `fenced` set.
 fn bound(fenced: &GtidSet) -> Bound<'_> {
     Bound {
         source_server_uuid: server(IAD),
@@ -30,7 +30,7 @@ fn judged(target: &ServerObservation, answers: &Answers, fenced_set: &str) -> Re
     )
 }
 
-/// The gate with one change of the target or of the answers.
+/// The gate's refusal after `change` is applied to the target or the responses.
 fn shut(change: impl FnOnce(&mut ServerObservation, &mut Answers)) -> GateRefusal {
     let (mut target, mut answers) = (detached(PDX), fenced());
     change(&mut target, &mut answers);
@@ -41,8 +41,8 @@ fn state(target: &ServerObservation) -> TargetState {
     target_state(target, bound(&facts::fenced_set().parse().unwrap()))
 }
 
-/// The gate opens for the recorded, detached target that holds exactly the fenced set, beside a fenced source and read-only
-/// peers. spec: PF-PRO-02
+/// The gate opens for the recorded, detached target that has exactly the fenced set, if the source is fenced and the
+/// peers are read-only. spec: PF-PRO-02
 #[test]
 fn the_gate_opens_when_every_line_holds() {
     assert_eq!(
@@ -51,7 +51,7 @@ fn the_gate_opens_when_every_line_holds() {
     );
 }
 
-/// The gate compares sets as sets: repeated UUIDs, line breaks and tags; a part of the set is not the set.
+/// The gate compares GTID sets by content, handles repeated UUIDs, line breaks and tags, and rejects a subset.
 /// spec: PF-PRO-02 report: B01 report: B02 report: B04
 #[test]
 fn the_gate_compares_sets_as_sets() {
@@ -84,7 +84,7 @@ fn the_gate_compares_sets_as_sets() {
     );
 }
 
-/// A set that cannot be parsed keeps the gate shut, whichever site has it. report: B04
+/// An unparsable GTID set on the source or the target keeps the gate closed. report: B04
 #[test]
 fn an_unreadable_set_keeps_the_gate_shut() {
     let refused = shut(|target, _| target.gtid_executed = "mysqlsh".to_owned());
@@ -93,7 +93,8 @@ fn an_unreadable_set_keeps_the_gate_shut() {
     assert_eq!(refused.reason, Reason::InvalidGTID);
 }
 
-/// A target with any channel is refused, the default one or a named one, running or not. spec: PF-PRO-02 report: B29
+/// A target with any replication channel is refused, whether default or named, running or stopped.
+/// spec: PF-PRO-02 report: B29
 #[test]
 fn a_target_with_any_channel_is_refused() {
     for (name, running) in [("", true), ("", false), ("analytics", true), ("analytics", false)] {
@@ -108,7 +109,8 @@ fn a_target_with_any_channel_is_refused() {
     }
 }
 
-/// One transaction more between the catch-up and the gate is seen, and so is another server. spec: PF-PRO-02 report: B29 report: B73
+/// The gate refuses a target that gained a transaction or was replaced since the catch-up.
+/// spec: PF-PRO-02 report: B29 report: B73
 #[test]
 fn a_target_that_changed_since_is_refused() {
     let extra = gtids(IAD, "1-101");
@@ -126,8 +128,8 @@ fn a_target_that_changed_since_is_refused() {
     assert!(!replaced.transient);
 }
 
-/// The source must be the fenced server, still fenced, with nothing past the fenced set; silence may pass, the rest may not.
-/// spec: PF-PRO-02, PF-PRO-03 report: B21 report: B22
+/// The source must be the same server, still fenced, with nothing beyond the fenced set; only unreachability is a
+/// transient refusal. spec: PF-PRO-02, PF-PRO-03 report: B21 report: B22
 #[test]
 fn the_source_must_still_hold() {
     let refused = shut(|_, answers| answer(answers, IAD).super_read_only = false);
@@ -155,7 +157,8 @@ fn the_source_must_still_hold() {
     assert_eq!(refused.ambiguous_sites, [site(IAD)]);
 }
 
-/// What the target wrote itself and the source got back by replication is no write past the fence. spec: PF-PRO-02
+/// The target's own transactions that replicated back to the source do not count as writes after the fence.
+/// spec: PF-PRO-02
 #[test]
 fn the_targets_own_writes_on_the_source_do_not_count() {
     let mut answers = fenced();
@@ -163,7 +166,7 @@ fn the_targets_own_writes_on_the_source_do_not_count() {
     assert!(judged(&detached(PDX), &answers, &facts::fenced_set()).is_ok());
 }
 
-/// Another writable site shuts the gate, a reader too; it counts as writable while super_read_only is off.
+/// Any other site with `super_read_only` off, even a reader, counts as writable and closes the gate.
 /// spec: PF-PRO-02, PF-ADM-13 report: B21
 #[test]
 fn another_writable_site_shuts_the_gate() {
@@ -174,7 +177,7 @@ fn another_writable_site_shuts_the_gate() {
     }
 }
 
-/// A silent peer that must answer shuts the gate for the moment, an unprobed one too; a silent reader is told on.
+/// A required peer that is unreachable or unprobed closes the gate transiently; an unreachable reader is only reported.
 /// spec: PF-PRO-04, PF-ADM-13
 #[test]
 fn a_silent_peer_shuts_the_gate_for_the_moment() {
@@ -191,7 +194,7 @@ fn a_silent_peer_shuts_the_gate_for_the_moment() {
     assert_eq!(peers.silent_readers, [site(AMS)]);
 }
 
-/// A target whose role changed in the spec is refused, before anything else is looked at. spec: PF-PRO-05
+/// A target whose role changed in the spec is refused before any other check. spec: PF-PRO-05
 #[test]
 fn a_target_of_another_role_is_refused() {
     for role in [SiteRole::DisasterRecovery, SiteRole::ReadOnly] {
@@ -208,7 +211,7 @@ fn a_target_of_another_role_is_refused() {
     assert!(promotable(&groups::orders(), &site("nowhere")).is_err());
 }
 
-/// A re-run tells from the target alone how far an interrupted promotion got. spec: PF-PRO-06
+/// A retry determines from the target alone how far an interrupted promotion got. spec: PF-PRO-06
 #[test]
 fn a_re_run_tells_how_far_it_got() {
     assert_eq!(state(&replica(PDX)), TargetState::Replica);
@@ -226,7 +229,7 @@ fn a_re_run_tells_how_far_it_got() {
     assert_eq!(state(&wrote), TargetState::Opened, "with writes of its own");
 }
 
-/// A writable target that the run cannot have made is not explained. spec: PF-PRO-09
+/// A writable target in a state that the run cannot have produced is `Unexplained` and refused. spec: PF-PRO-09
 #[test]
 fn a_writable_target_of_another_making_is_not_explained() {
     let mut with_channel = replica(PDX);
@@ -244,7 +247,7 @@ fn a_writable_target_of_another_making_is_not_explained() {
     }
 }
 
-/// Peers are sorted by what they answered, and the named ones are left out.
+/// Peers are classified by their responses, leaving out the named sites.
 #[test]
 fn peers_are_sorted_by_their_answer() {
     let mut answers = fenced();
@@ -257,8 +260,8 @@ fn peers_are_sorted_by_their_answer() {
     assert!(sorted.writable.is_empty());
 }
 
-/// A target that led the group once holds transactions of its own. As long as the source holds them too, nothing diverges,
-/// at any step of the promotion and at the gate; one more of its own is errant. report: B09
+/// A former primary's own transactions are not errant at any promotion step as long as the source has them too, but one
+/// more is. report: B09
 #[test]
 fn the_own_history_of_a_former_primary_is_not_errant() {
     let set = |own: u64| format!("{}:1-50,{}:1-{own}", server(IAD), server(PDX));

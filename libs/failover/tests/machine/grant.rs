@@ -1,10 +1,10 @@
-//! Whether the claim can be granted, judged on what the servers answer.
+//! Whether the claim can be granted, evaluated from the servers' responses.
 
-use bloodraven_failover::judge::{Answers, Grant, grant};
-use bloodraven_failover::preflight;
+use bloodraven_failover::checks::judge::{Answers, Grant, grant};
+use bloodraven_failover::checks::preflight;
+use bloodraven_types::enums::Check;
 use bloodraven_types::observation::GtidMode;
 use bloodraven_types::preflight::Finding;
-use bloodraven_types::words::Check;
 use bloodraven_types::{Group, WaitReason};
 
 use crate::kit::servers::{answer, healthy, silence};
@@ -17,7 +17,7 @@ fn granted(group: &Group, answers: &Answers) -> bloodraven_types::fact::Granted 
     }
 }
 
-/// The answers of a healthy group with one change make the request wait: why, and with what detail.
+/// The wait reason and detail after `change` is applied to a healthy group's responses.
 fn waits(change: impl FnOnce(&mut Answers)) -> (WaitReason, String) {
     let mut answers = healthy();
     change(&mut answers);
@@ -27,7 +27,7 @@ fn waits(change: impl FnOnce(&mut Answers)) -> (WaitReason, String) {
     }
 }
 
-/// A healthy group grants the claim, bound to the servers that answered. spec: PF-ADM-11
+/// A healthy group grants the claim, bound to the servers that responded. spec: PF-ADM-11
 #[test]
 fn a_healthy_group_grants() {
     let granted = granted(&groups::orders(), &healthy());
@@ -37,7 +37,8 @@ fn a_healthy_group_grants() {
     assert!(granted.unreachable_readers.is_empty());
 }
 
-/// Without exactly one writable site, a candidate other than the target, authority is unsettled. spec: PF-ADM-11, PF-ADM-12
+/// Authority is unsettled unless exactly one site is writable and that site is a candidate other than the target.
+/// spec: PF-ADM-11, PF-ADM-12
 #[test]
 fn exactly_one_other_candidate_is_writable() {
     use WaitReason::AuthorityUnsettled;
@@ -67,7 +68,7 @@ fn exactly_one_other_candidate_is_writable() {
     }
 }
 
-/// `read_only` alone proves nothing: such a site counts as writable beside the source, and such a source serves no client.
+/// `read_only` alone is not a fence: such a peer counts as writable, while such a source counts as not serving clients.
 /// spec: PF-ADM-11 report: B21
 #[test]
 fn read_only_alone_is_not_proven_fenced() {
@@ -82,7 +83,7 @@ fn read_only_alone_is_not_proven_fenced() {
     assert!(detail.contains("refuses application writes"), "{detail}");
 }
 
-/// A site that must answer and does not is waited for; one that was not even probed is no better. spec: PF-ADM-14
+/// A request waits for a required site that is unreachable or was not probed. spec: PF-ADM-14
 #[test]
 fn a_silent_peer_is_waited_for() {
     for name in [IAD, FRA] {
@@ -97,7 +98,8 @@ fn a_silent_peer_is_waited_for() {
     assert!(detail.contains(FRA), "{detail}");
 }
 
-/// A silent reader blocks nothing and is told on; a writable one blocks like any other. spec: PF-ADM-13
+/// An unreachable reader is reported but does not block the grant; a writable reader blocks it like any other site.
+/// spec: PF-ADM-13
 #[test]
 fn a_silent_reader_blocks_nothing() {
     let mut answers = healthy();
@@ -107,13 +109,13 @@ fn a_silent_reader_blocks_nothing() {
     assert_eq!(reason, WaitReason::AuthorityUnsettled);
 }
 
-/// A target that cannot take over is waited for, and the detail says what is wrong with it.
+/// A request waits for a target that cannot take over, and the detail names the problem.
 /// spec: PF-ADM-11, PF-ADM-12 report: B27 report: B28 report: B33
 #[test]
 fn a_target_that_is_not_ready_is_waited_for() {
     type Change = fn(&mut Answers);
     let cases: [(Change, &str); 9] = [
-        (|answers| silence(answers, PDX), "does not answer: connection refused"),
+        (|answers| silence(answers, PDX), "is unreachable: connection refused"),
         (
             |answers| {
                 answers.remove(&site(PDX));
@@ -137,7 +139,7 @@ fn a_target_that_is_not_ready_is_waited_for() {
         ),
         (
             |answers| answer(answers, PDX).channels[0].sql_running = false,
-            "does not run both replication threads",
+            "is not running both replication threads",
         ),
         (
             |answers| {
@@ -148,11 +150,11 @@ fn a_target_that_is_not_ready_is_waited_for() {
         ),
         (
             |answers| answer(answers, PDX).channels[0].source_uuid = Some(server(FRA)),
-            "follows 00000000-0000-0000-0000-000000000003",
+            "replicates from 00000000-0000-0000-0000-000000000003",
         ),
         (
             |answers| answer(answers, PDX).channels[0].delay_seconds = 3600,
-            "applies with a delay of 3600s",
+            "has a replication delay of 3600s",
         ),
     ];
     for (change, text) in cases {
@@ -162,11 +164,11 @@ fn a_target_that_is_not_ready_is_waited_for() {
     }
     let (reason, detail) = waits(|answers| answer(answers, PDX).channels[0].source_uuid = None);
     assert_eq!(reason, WaitReason::TargetNotReady);
-    assert!(detail.contains("no known server"), "{detail}");
+    assert!(detail.contains("an unknown server"), "{detail}");
 }
 
-/// A server that gives no GTIDs keeps a run from starting, whichever site it is, and before all that follows from it: a row without
-/// one is missing in no set. spec: X-GTID-01
+/// A server without `gtid_mode=ON` at any site blocks a run and is reported before its symptoms, because GTID sets
+/// cannot reveal missing rows that have no GTID. spec: X-GTID-01
 #[test]
 fn rows_without_gtids_are_refused() {
     for name in [IAD, PDX, FRA, AMS] {
@@ -185,7 +187,7 @@ fn rows_without_gtids_are_refused() {
     }
 }
 
-/// Two sites with one server UUID cannot be told apart, so nothing is granted. report: B73
+/// Two sites with the same server UUID cannot be distinguished, so no claim is granted. report: B73
 #[test]
 fn a_duplicate_server_uuid_waits() {
     for (one, other) in [(PDX, IAD), (FRA, IAD), (FRA, PDX), (AMS, FRA)] {
@@ -198,7 +200,7 @@ fn a_duplicate_server_uuid_waits() {
     }
 }
 
-/// Of three hundred sessions in the way three are named, and whatever else is in the way is named beside them. spec: PF-ADM-12
+/// The wait detail names three of 300 blocking sessions and still lists the other blockers. spec: PF-ADM-12
 #[test]
 fn a_wait_stays_short() {
     let session = |id: u64| {

@@ -1,7 +1,7 @@
-//! What an ended run names for the topology manager.
+//! The follow-up work that a finished run leaves for the topology manager.
 
 use bloodraven_failover::LogLine;
-use bloodraven_failover::healing::{fenced_source, last_failover_target, unconfirmed_target};
+use bloodraven_failover::planned::follow_up::{fenced_source, last_failover_target, unconfirmed_target};
 use bloodraven_types::fact::PromotionReach::MayBeWritable;
 use bloodraven_types::fact::UnfenceObstacle;
 use bloodraven_types::marker::SCHEMA_VERSION;
@@ -20,8 +20,7 @@ fn unconfirmed(reason: Reason) -> World {
     world
 }
 
-/// A fence that is the run's is named with its server and its set; the line is said once.
-/// spec: PF-HEA-01
+/// The run's own fence is named for re-assertion with its server and GTID set, and logged once. spec: PF-HEA-01
 #[test]
 fn an_attributable_fence_is_named() {
     let world = World::left_fenced(UnfenceObstacle::StatementsFailed);
@@ -35,8 +34,8 @@ fn an_attributable_fence_is_named() {
     assert!(named < released, "named before the claim is released");
 }
 
-/// A fence that is not provably the run's, a run that touched nothing, sites that are gone, and other ends name no site.
-/// spec: PF-HEA-01
+/// No site is named if the fence is not provably the run's, the run changed nothing, a site was removed or demoted, or
+/// the rollback succeeded. spec: PF-HEA-01
 #[test]
 fn what_is_not_the_runs_is_never_named() {
     let not_ours = World::left_fenced(UnfenceObstacle::FenceNotAttributable);
@@ -59,7 +58,8 @@ fn what_is_not_the_runs_is_never_named() {
     assert_eq!(fenced_source(&demoted.group), None);
 }
 
-/// A failover record of another site makes that one the primary to restore; one of the source does not. spec: PF-HEA-01
+/// A later failover to another site cancels the re-assertion of the source, but a failover record that names the source
+/// does not. spec: PF-HEA-01
 #[test]
 fn another_sites_failover_takes_the_naming() {
     let mut world = World::left_fenced(UnfenceObstacle::StatementsFailed);
@@ -76,8 +76,8 @@ fn another_sites_failover_takes_the_naming() {
     );
 }
 
-/// The unconfirmed target is named beside the failover record that stood at the claim, without a stamp on it, and stays named when
-/// a later request takes the block. spec: PF-HEA-03, PF-PUB-03
+/// The unconfirmed target is named without changing the existing failover record, and stays named when a later request
+/// replaces the run's status. spec: PF-HEA-03, PF-PUB-03
 #[test]
 fn an_unconfirmed_target_is_named() {
     let mut world = unconfirmed(Reason::TargetLost);
@@ -97,8 +97,8 @@ fn an_unconfirmed_target_is_named() {
     assert_eq!(last_failover_target(&world.group), Some(site(IAD)));
 }
 
-/// Another failover that was recorded before the end of the run is written down leaves the target unnamed, and that is said; the run's
-/// own record, found beside a promotion that was not confirmed in time, does not. spec: PF-HEA-03
+/// A foreign failover recorded before the terminal write leaves the target unnamed, which is logged; the run's own
+/// record does not. spec: PF-HEA-03
 #[test]
 fn another_failover_leaves_the_target_unnamed() {
     let marked = |record: fn(&mut World)| {
@@ -139,7 +139,7 @@ fn another_failover_leaves_the_target_unnamed() {
     assert_eq!(unconfirmed_target(&undisturbed.group).unwrap().target, site(PDX));
 }
 
-/// A run that ended without a look, or of which nothing is known, names nothing. spec: PF-HEA-03, PF-CLM-07
+/// A run that ended without any controller checking the servers names no target. spec: PF-HEA-03, PF-CLM-07
 #[test]
 fn a_run_that_no_program_looked_at_names_nothing() {
     let mut gone = World::at_phase(Phase::Promoting);

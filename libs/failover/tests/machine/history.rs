@@ -1,6 +1,6 @@
 //! The durable failover record.
 
-use bloodraven_failover::history::{
+use bloodraven_failover::status::history::{
     InvalidFailoverRecord, WATERMARK_LIMIT, baseline, failover_record, is_own, watermark,
 };
 use bloodraven_types::Phase;
@@ -13,7 +13,7 @@ fn target(group: &bloodraven_types::Group) -> Option<String> {
     failover_record(group).unwrap().map(|record| record.target.to_string())
 }
 
-/// The newer of the two copies counts; the status' one when they are of the same time. spec: PF-PUB-03
+/// The newer of the two copies wins, and the copy in the status wins a tie. spec: PF-PUB-03
 #[test]
 fn the_newest_copy_wins() {
     let mut group = groups::orders();
@@ -29,8 +29,8 @@ fn the_newest_copy_wins() {
     assert_eq!(target(&group).as_deref(), Some(PDX));
 }
 
-/// A copy that cannot be read, or names no site, is no copy; without another one that is an error, never "no failover".
-/// spec: PF-ADM-02, PF-CLM-05
+/// A copy that cannot be parsed or names no known site is ignored; without a valid copy the result is an error, never
+/// "no failover". spec: PF-ADM-02, PF-CLM-05
 #[test]
 fn an_invalid_copy_is_no_copy() {
     let later = at(500).to_string();
@@ -59,7 +59,7 @@ fn an_invalid_copy_is_no_copy() {
     assert_eq!(target(&group).as_deref(), Some(FRA));
 }
 
-/// A record is the run's own by its target, its watermark and its time, all three. spec: PF-CLM-06
+/// A record is the run's own only if its target, watermark and time all match. spec: PF-CLM-06
 #[test]
 fn a_record_is_known_by_its_content() {
     let mut world = World::at_phase(Phase::WaitingForLag);
@@ -96,7 +96,7 @@ fn a_record_is_known_by_its_content() {
     assert!(!is_own(&early, &own), "nothing was intended yet");
 }
 
-/// The watermark has a limit, and a set over it has none. spec: PF-DUR-08 report: B07
+/// A GTID set over the size limit gets no watermark. spec: PF-DUR-08 report: B07
 #[test]
 fn the_watermark_has_a_limit() {
     let fits = "x".repeat(WATERMARK_LIMIT);

@@ -1,6 +1,6 @@
 //! The automation hold.
 
-use bloodraven_failover::claim::{Claim, holder};
+use bloodraven_failover::ownership::claim::{Claim, holder};
 use bloodraven_failover::{Effect, Input};
 use bloodraven_types::annotation::{ACKNOWLEDGE_HOLD, TERMINAL};
 use bloodraven_types::fact::PromotionReach::Writable;
@@ -17,8 +17,7 @@ fn held() -> World {
     world
 }
 
-/// The hold and the condition that summarises it are part of the terminal write, and the claim is not released.
-/// spec: PF-HLD-01
+/// The terminal write includes the hold and its condition, and does not release the claim. spec: PF-HLD-01
 #[test]
 fn the_hold_comes_in_the_same_write() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -73,8 +72,8 @@ fn condition(kind: &str) -> Condition {
     }
 }
 
-/// While it stands a new request is refused by Event alone, names the reason, and the hold's block stays.
-/// spec: PF-HLD-02, PF-ADM-15
+/// During a hold, a new request is rejected with only an Event that names the reason, and the held run's status is
+/// kept. spec: PF-HLD-02, PF-ADM-15
 #[test]
 fn a_hold_refuses_new_requests() {
     for target in [PDX, IAD] {
@@ -89,7 +88,8 @@ fn a_hold_refuses_new_requests() {
     }
 }
 
-/// A hold that appears while a request waits ends it; a grant that comes in with it takes no claim. spec: PF-ADM-15, PF-HLD-02
+/// A hold that appears while a request waits ends the request, and a simultaneous grant takes no claim.
+/// spec: PF-ADM-15, PF-HLD-02
 #[test]
 fn a_hold_ends_a_waiting_request() {
     let run_id = RunId::new(Uuid::from_u128(5));
@@ -116,8 +116,8 @@ fn held_condition(world: &World) -> (String, String) {
     (condition.status.clone(), condition.reason.clone())
 }
 
-/// An acknowledgement that names the hold's run clears it: the record, the condition, the claim, the annotations, one Event.
-/// spec: PF-HLD-04
+/// An acknowledgement that names the held run clears the hold, the condition, the claim and the annotations, and emits
+/// one Event. spec: PF-HLD-04
 #[test]
 fn an_acknowledgement_clears_the_hold() {
     let mut world = held();
@@ -144,13 +144,13 @@ fn an_acknowledgement_clears_the_hold() {
     assert_eq!((claim.kind, claim.holder, claim.epoch.get()), (None, None, 1));
 }
 
-/// One that names another run, finds no hold, or meets a live run is ignored with an Event that says why, and goes.
-/// spec: PF-HLD-04
+/// An acknowledgement that names another run, finds no hold, or meets an active run is removed, with an Event that
+/// explains why. spec: PF-HLD-04
 #[test]
 fn other_acknowledgements_are_ignored() {
     let other = "6f1c2a4e-4b7d-4a1f-9a0e-2d5b8c3f7e10";
     let none = format!("no automation hold is standing for planned failover {other}; nothing was resumed");
-    let mut worlds = vec![(held(), "the automation hold is of planned failover".to_owned())];
+    let mut worlds = vec![(held(), "the automation hold belongs to planned failover".to_owned())];
     worlds.push((World::orders(), none.clone()));
     for phase in Phase::ALL.iter().copied() {
         worlds.push((World::at_phase(phase), none.clone()));
@@ -171,7 +171,7 @@ fn other_acknowledgements_are_ignored() {
     }
 }
 
-/// A process that is killed after any write of an acknowledgement leaves the rest to the next one: one Event, nothing ignored.
+/// If the process is killed after any write of an acknowledgement, its successor completes it with exactly one Event.
 /// spec: PF-HLD-04, PF-DUR-12
 #[test]
 fn an_acknowledgement_survives_a_kill_after_each_write() {
@@ -200,7 +200,7 @@ fn an_acknowledgement_survives_a_kill_after_each_write() {
     }
 }
 
-/// A hold that only a marker carries.
+/// A hold that is recorded only in the terminal marker.
 fn marked_hold() -> World {
     let mut world = World::at_phase(Phase::Promoting);
     world.stall_for(&facts::promotion_failed(Reason::ForeignWritable, Writable), 121);
@@ -208,8 +208,8 @@ fn marked_hold() -> World {
     world
 }
 
-/// A hold that only the terminal marker carries holds, refuses requests, and is acknowledged: the terminal record is written
-/// then, and the marker goes. spec: PF-HLD-03, PF-HLD-04
+/// A hold recorded only in the terminal marker rejects requests and can be acknowledged, which writes the terminal
+/// record and removes the marker. spec: PF-HLD-03, PF-HLD-04
 #[test]
 fn a_hold_on_the_marker_alone_holds() {
     let world = marked_hold();
@@ -235,8 +235,8 @@ fn a_hold_on_the_marker_alone_holds() {
     assert_eq!(world.phase(), Phase::Admitting);
 }
 
-/// A True condition without a hold record holds and names no run, so no acknowledgement clears it; its removal does.
-/// spec: PF-HLD-03
+/// A `True` condition without a hold record is a hold that names no run, so only clearing the condition ends it, not an
+/// acknowledgement. spec: PF-HLD-03
 #[test]
 fn a_condition_alone_holds_and_cannot_be_acknowledged() {
     let mut world = World::orders();
@@ -255,7 +255,8 @@ fn a_condition_alone_holds_and_cannot_be_acknowledged() {
     assert_eq!(holder(&world.group), Claim::Free);
 }
 
-/// A hold that outlives its run's block refuses a request with a block of its own. spec: PF-HLD-02, PF-ADM-15
+/// A hold that outlives its run's status rejects a new request and records it as a `NotStarted` run.
+/// spec: PF-HLD-02, PF-ADM-15
 #[test]
 fn a_hold_of_an_older_block_refuses_with_a_block() {
     let run_id = RunId::new(Uuid::from_u128(5));
@@ -266,15 +267,17 @@ fn a_hold_of_an_older_block_refuses_with_a_block() {
     assert_eq!(holder(&world.group), Claim::Held { run_id: Some(run_id) });
 }
 
-/// Reminders are due every ten minutes from the hold's beginning on, whichever replica counts them. spec: PF-HLD-05
+/// Reminders are due every ten minutes from the start of the hold, whichever controller pod counts them.
+/// spec: PF-HLD-05
 #[test]
 fn reminders_are_due_every_ten_minutes() {
     let world = held();
-    let standing = bloodraven_failover::automation_hold::standing(&world.group).unwrap();
-    let due = |seconds: i64| bloodraven_failover::automation_hold::reminders(standing, at(9 + seconds));
+    let standing = bloodraven_failover::ownership::automation_hold::standing(&world.group).unwrap();
+    let due = |seconds: i64| bloodraven_failover::ownership::automation_hold::reminders(standing, at(9 + seconds));
     assert_eq!([0, 599, 600, 1199, 1200, 36_000].map(due), [0, 0, 1, 1, 2, 60]);
     assert_eq!(due(-100), 0, "a clock that went back");
-    let Effect::Event { reason, message } = bloodraven_failover::automation_hold::reminder(&world.group, standing)
+    let Effect::Event { reason, message } =
+        bloodraven_failover::ownership::automation_hold::reminder(&world.group, standing)
     else {
         panic!("an Event")
     };

@@ -1,4 +1,4 @@
-//! The target's catching up.
+//! Waiting for the target to catch up.
 
 use bloodraven_failover::Effect;
 use bloodraven_types::fact::Fact;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::kit::{IAD, PDX, World, at, facts, groups, gtids, server, site};
 
-/// How long the target was waited for, each time that this was measured.
+/// The recorded samples of the lag wait's duration.
 fn samples(world: &World) -> Vec<Duration> {
     let samples = world.effects.iter().filter_map(|effect| {
         let Effect::LagWaited { target, duration } = effect else {
@@ -19,7 +19,8 @@ fn samples(world: &World) -> Vec<Duration> {
     samples.collect()
 }
 
-/// A target that holds exactly the fenced set is promoted next, by an intent that names its server. spec: PF-LAG-01, PF-PRO-01
+/// Once the target has exactly the fenced set, the run records a promotion intent that names the target's server.
+/// spec: PF-LAG-01, PF-PRO-01
 #[test]
 fn a_target_that_holds_the_fenced_set_is_promoted_next() {
     let mut world = World::at_phase(Phase::WaitingForLag);
@@ -47,8 +48,8 @@ fn a_target_that_holds_the_fenced_set_is_promoted_next() {
     assert_eq!(command.deadline, at(127));
 }
 
-/// The sets are compared as sets: line breaks, order and repetition make no difference, tagged transactions count like any other, and half
-/// a set is not the whole. spec: PF-LAG-01 report: B01 report: B02 report: B04
+/// GTID sets are compared by content: line breaks, order and repetition are ignored, tagged transactions count, and a
+/// subset is not enough. spec: PF-LAG-01 report: B01 report: B02 report: B04
 #[test]
 fn sets_are_compared_as_sets() {
     let (iad, pdx) = (server(IAD), server(PDX));
@@ -72,7 +73,7 @@ fn sets_are_compared_as_sets() {
     }
 }
 
-/// A transaction of the target outside the fenced set turns the run back: the source never had it. spec: PF-LAG-02
+/// An errant transaction on the target, outside the fenced set, rolls the run back. spec: PF-LAG-02
 #[test]
 fn a_transaction_outside_the_fenced_set_turns_the_run_back() {
     let mut world = World::at_phase(Phase::WaitingForLag);
@@ -84,8 +85,8 @@ fn a_transaction_outside_the_fenced_set_turns_the_run_back() {
     assert!(world.run().promotion.is_none());
 }
 
-/// A fenced set that cannot be parsed turns the run back at once, with the fence on the record as the run's own to lift.
-/// spec: PF-LAG-02 report: B04
+/// An unparsable GTID set rolls the run back immediately, with the fence recorded as the run's own so that it can be
+/// lifted. spec: PF-LAG-02 report: B04
 #[test]
 fn an_unreadable_fenced_set_turns_the_run_back_at_once() {
     let mut world = World::at_phase(Phase::Fencing);
@@ -101,7 +102,7 @@ fn an_unreadable_fenced_set_turns_the_run_back_at_once() {
     assert_eq!(world.turned_back_for(), Reason::InvalidGTID);
 }
 
-/// The wait has the time that the run's settings give it. spec: PF-LAG-01
+/// A target that does not catch up within the run's `maxLagWait` rolls the run back. spec: PF-LAG-01
 #[test]
 fn a_target_that_does_not_catch_up_in_time_turns_the_run_back() {
     let mut world = World::orders();
@@ -113,7 +114,7 @@ fn a_target_that_does_not_catch_up_in_time_turns_the_run_back() {
     assert_eq!(world.turned_back_for(), Reason::LagTimeout);
 }
 
-/// Lag is for people: it changes nothing.
+/// A lag report is informational and causes no write.
 #[test]
 fn lag_changes_nothing() {
     let mut world = World::at_phase(Phase::WaitingForLag);
@@ -124,7 +125,7 @@ fn lag_changes_nothing() {
     assert_eq!(world.writes, writes);
 }
 
-/// The lag wait is measured exactly once a run, whichever way it ends. spec: PF-OBS-03
+/// The lag wait is measured exactly once per run, however it ends. spec: PF-OBS-03
 #[test]
 fn the_lag_wait_is_measured_once_whichever_way_it_ends() {
     type Way = fn(&mut World);
@@ -158,7 +159,7 @@ fn the_lag_wait_is_measured_once_whichever_way_it_ends() {
     }
 }
 
-/// The servers that were silent around the fence are still known when the promotion is intended. spec: PF-ADM-13
+/// The fence's warning about unreachable peers carries over to the promotion intent. spec: PF-ADM-13
 #[test]
 fn the_promotion_takes_the_fences_warnings_over() {
     let mut world = World::at_phase(Phase::WaitingForLag);

@@ -1,7 +1,7 @@
-//! Blocks that something older wrote: refused by name, never resumed.
+//! Status blocks written by an older operator are refused explicitly and never resumed.
 
-use bloodraven_failover::claimant::{Claimant, take};
 use bloodraven_failover::needs_attention;
+use bloodraven_failover::ownership::claimant::{Claimant, take};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{EventReason, Outcome, Phase, Reason};
 use serde_json::json;
@@ -16,8 +16,8 @@ fn with_block(phase: &str) -> World {
     world
 }
 
-/// Each phase of an older block ends as the contract says, with its advice; nothing is sent, no claim is taken, and the block names
-/// its source no longer. spec: PF-DUR-10, PF-OBS-01
+/// A legacy run ends with the outcome and advice that the contract specifies for its phase, without a command, a claim
+/// or a recorded source. spec: PF-DUR-10, PF-OBS-01
 #[test]
 fn an_older_block_is_refused() {
     let advice = "check which site is writable; if none is, unfence the site with the most complete GTID set by hand (confirm no \
@@ -57,14 +57,20 @@ fn an_older_block_is_refused() {
         assert_eq!(world.group.status.legacy_run, None);
         assert_eq!(world.group.status.claim, None);
         assert_eq!(world.count(EventReason::PlannedFailoverLegacyRunRefused), 1);
-        assert_eq!(bloodraven_failover::healing::fenced_source(&world.group), None);
-        assert_eq!(bloodraven_failover::healing::unconfirmed_target(&world.group), None);
+        assert_eq!(
+            bloodraven_failover::planned::follow_up::fenced_source(&world.group),
+            None
+        );
+        assert_eq!(
+            bloodraven_failover::planned::follow_up::unconfirmed_target(&world.group),
+            None
+        );
         assert_eq!(world.commands(), []);
     }
 }
 
-/// A deferred request of an older block is kept and runs again as a new one; any other that never began goes with its block.
-/// spec: PF-DUR-10
+/// The request of a deferred legacy run is kept and runs as a new one; that of any other unstarted legacy run is
+/// removed. spec: PF-DUR-10
 #[test]
 fn a_deferred_request_of_an_older_block_runs_again() {
     for (phase, runs) in [("Deferred", true), ("Pending", false)] {
@@ -83,8 +89,8 @@ fn a_deferred_request_of_an_older_block_runs_again() {
     assert_eq!(told_first.count(EventReason::PlannedFailoverLegacyRunRefused), 1);
 }
 
-/// A block that had ended blocks nothing, whichever release wrote it: emergencies and repairs take the claim beside it, and a new run
-/// takes its place. spec: PF-DUR-10, PF-REQ-09
+/// A finished run from any other release blocks nothing: other actors can take the claim, and a new run replaces it.
+/// spec: PF-DUR-10, PF-REQ-09
 #[test]
 fn an_ended_older_block_is_replaced() {
     let mut newer = with_block("AndThenSomething");

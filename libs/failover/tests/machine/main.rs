@@ -1,4 +1,4 @@
-//! The machine of a planned failover against its contract: stories, exhaustive searches and random walks.
+//! Tests of the failover state machines against their contract: scenarios, exhaustive searches and random walks.
 //!
 //! Everything here is pure: a [`kit::World`] applies each step to its group as the status writer does.
 #![allow(

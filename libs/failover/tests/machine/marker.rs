@@ -1,9 +1,11 @@
-//! Status writes that keep failing, the terminal marker that ends the run without them, and the record that follows it.
+//! Persistently failing status writes, the terminal marker that ends the run without them, and the record that follows
+//! the marker.
 
-use bloodraven_failover::claim::{Claim, check_live, has_ended, holder, live_run};
+use bloodraven_failover::ownership::claim::{Claim, check_live, has_ended, holder, live_run};
+use bloodraven_failover::planned::follow_up;
 use bloodraven_failover::planned::marked::awaits_record;
 use bloodraven_failover::planned::stall;
-use bloodraven_failover::{Input, LogLine, healing, needs_attention};
+use bloodraven_failover::{Input, LogLine, needs_attention};
 use bloodraven_types::annotation::{
     CONFIRMED, ENDED, LAST_FAILOVER, PLANNED_FAILOVER, STALL_SINCE, STATUS_FENCE, TERMINAL,
 };
@@ -15,7 +17,7 @@ use uuid::Uuid;
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, site};
 
-/// Something that a run in this phase wants to write the status for.
+/// A fact that makes a run in `phase` write the status.
 fn next_fact(phase: Phase) -> Fact {
     match phase {
         Phase::Admitting => facts::granted(),
@@ -44,8 +46,8 @@ fn marker(world: &World) -> Value {
     serde_json::from_str(world.group.annotation(TERMINAL).expect("a marker")).unwrap()
 }
 
-/// The first failed write says since when, in the compact form; no later failure moves it; the first write that commits removes it, and an annotation
-/// of another run is none of this one's. spec: PF-DUR-03
+/// The first failed write records the stall's start in compact form, replacing another run's; later failures do not
+/// move it, and the first successful write removes it. spec: PF-DUR-03
 #[test]
 fn a_stall_is_counted_from_its_first_failure() {
     let mut world = World::at_phase(Phase::Draining);
@@ -69,8 +71,9 @@ fn a_stall_is_counted_from_its_first_failure() {
     );
 }
 
-/// After two minutes in a row each phase ends as the contract says, in annotations alone: the marker, an Event, an ERROR line,
-/// the claim released, and not one command any more. spec: PF-DUR-04, PF-OBS-01
+/// After two minutes of failed status writes, a run in any phase ends with the contract's outcome using only
+/// annotations: it writes the marker, emits an Event and an ERROR line, releases the claim and issues no more commands.
+/// spec: PF-DUR-04, PF-OBS-01
 #[test]
 fn a_stalled_run_ends_by_its_marker() {
     for phase in Phase::ALL.iter().copied() {
@@ -109,7 +112,7 @@ fn a_stalled_run_ends_by_its_marker() {
     }
 }
 
-/// Two minutes mean two minutes: a second less and the run is live. spec: PF-DUR-04
+/// A stalled run stays active until the full two minutes have passed. spec: PF-DUR-04
 #[test]
 fn a_stall_is_given_its_whole_time() {
     let mut world = World::at_phase(Phase::Draining);
@@ -120,7 +123,7 @@ fn a_stall_is_given_its_whole_time() {
     assert!(world.group.annotation(TERMINAL).is_some());
 }
 
-/// A run that has released its claim has ten seconds. spec: PF-DUR-05
+/// A run that has released its claim stalls for only ten seconds before the marker ends it. spec: PF-DUR-05
 #[test]
 fn a_released_run_stalls_for_ten_seconds() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -136,8 +139,8 @@ fn a_released_run_stalls_for_ten_seconds() {
     assert_eq!(marker(&world).get("reason"), None);
 }
 
-/// A promotion that is confirmed ends Succeeded only once its failover record reads back with time, target and the whole fenced
-/// set; until then the run goes on trying and says so. spec: PF-DUR-04, PF-DUR-08; report: B07
+/// A confirmed promotion ends as `Succeeded` only once its failover record reads back with time, target and the whole
+/// fenced set; until then the run keeps retrying and logs why. spec: PF-DUR-04, PF-DUR-08; report: B07
 #[test]
 fn success_needs_a_durable_failover_record() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -152,7 +155,7 @@ fn success_needs_a_durable_failover_record() {
     assert!(live_run(&world.group).is_some());
 }
 
-/// A fence that the fencer has never sent leaves a writable source. spec: PF-DUR-04
+/// A stalled run whose fence was never sent ends as `RolledBack`, because the source is still writable. spec: PF-DUR-04
 #[test]
 fn a_fence_that_was_never_sent_is_rolled_back() {
     for (sent, outcome) in [(false, "RolledBack"), (true, "SourceLeftFenced")] {
@@ -167,7 +170,7 @@ fn a_fence_that_was_never_sent_is_rolled_back() {
     }
 }
 
-/// An end that was decided and could not be written is the end that the marker tells, a hold with its evidence.
+/// The marker carries an outcome that was decided but could not be written, including the evidence for a hold.
 /// spec: PF-DUR-04, PF-HLD-03
 #[test]
 fn a_decided_end_is_what_the_marker_tells() {
@@ -195,8 +198,8 @@ fn a_decided_end_is_what_the_marker_tells() {
     assert_eq!(marker(&unwritten)["reason"], "TargetLost");
 }
 
-/// Once the status can be written the record lands as the marker tells it, with the time of the end and the warning, untold and
-/// uncounted a second time; then marker and annotations go. spec: PF-DUR-04, PF-DUR-07
+/// Once the status is writable again, the marker's outcome is recorded with the original end time and a warning,
+/// without a second Event or metric, and the annotations are removed. spec: PF-DUR-04, PF-DUR-07
 #[test]
 fn the_record_follows_the_marker() {
     for phase in Phase::ALL.iter().copied() {
@@ -225,7 +228,8 @@ fn the_record_follows_the_marker() {
     }
 }
 
-/// A success that only a marker told still moves the failover record on, with the confirmation's time. spec: PF-DUR-07, PF-PUB-03
+/// A success known only from the marker still updates the failover record, with the confirmation time.
+/// spec: PF-DUR-07, PF-PUB-03
 #[test]
 fn a_marked_success_records_its_failover() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -241,8 +245,8 @@ fn a_marked_success_records_its_failover() {
     assert_eq!(world.run().promotion.as_ref().unwrap().confirmation_time, Some(at(9)));
 }
 
-/// A marker that is removed by hand ends the run all the same, for every process: no command is live, no fact is heard, and
-/// its record is written as it would have been. spec: PF-DUR-07
+/// Removing the marker by hand does not revive the run: no command is valid, no fact is accepted, and the same record
+/// is written. spec: PF-DUR-07
 #[test]
 fn a_marker_removed_by_hand_changes_nothing() {
     for phase in [
@@ -270,8 +274,7 @@ fn a_marker_removed_by_hand_changes_nothing() {
     assert!(held.group.status.planned_failover_hold.is_some());
 }
 
-/// What is no marker of version 1 ends nothing, whichever run it names, and is written over by a run that has to end.
-/// spec: PF-DUR-06
+/// A value that is not a version 1 marker ends no run, and is overwritten when a run has to end. spec: PF-DUR-06
 #[test]
 fn a_marker_of_another_form_proves_nothing() {
     let mut world = World::at_phase(Phase::Draining);
@@ -296,8 +299,8 @@ fn a_marker_of_another_form_proves_nothing() {
     assert_eq!(marker(&world)["schemaVersion"], 1);
 }
 
-/// Another run's hold marker is evidence: it is not replaced, the stalled run keeps its claim and says why; another run's marker
-/// of any other end gives way. spec: PF-DUR-06
+/// Another run's hold marker is evidence and is never replaced, so the stalled run keeps its claim and logs why; a
+/// marker with any other outcome is replaced. spec: PF-DUR-06
 #[test]
 fn anothers_hold_marker_is_never_replaced() {
     let other = RunId::new(Uuid::from_u128(5));
@@ -320,7 +323,7 @@ fn anothers_hold_marker_is_never_replaced() {
     assert_eq!(marker(&of_another("SourceLeftFenced"))["runID"], run_id.to_string());
 }
 
-/// A new request lets the record land before its own run takes the block. spec: PF-DUR-06, PF-DUR-07
+/// The marked run's record is written before a new request replaces it. spec: PF-DUR-06, PF-DUR-07
 #[test]
 fn a_request_lets_the_record_land_first() {
     let mut world = stalled(Phase::Promoting);
@@ -337,7 +340,7 @@ fn a_request_lets_the_record_land_first() {
     assert_ne!(world.run().run_id, ended);
 }
 
-/// A request that stalls before its claim goes with its end. spec: PF-DUR-04, PF-REQ-10
+/// A request that stalls before taking the claim is removed when the run ends. spec: PF-DUR-04, PF-REQ-10
 #[test]
 fn a_stalled_request_goes() {
     let mut world = World::orders();
@@ -354,8 +357,8 @@ fn a_stalled_request_goes() {
     assert_eq!(world.group.annotation(PLANNED_FAILOVER), None);
 }
 
-/// A fence that is not the run's stays unnamed when a marker ends the run, also for a process that has only the marker.
-/// spec: PF-DUR-04, PF-HEA-01
+/// A fence that is not the run's is not named for re-assertion when a marker ends the run, even by a process that has
+/// only the marker. spec: PF-DUR-04, PF-HEA-01
 #[test]
 fn a_marked_end_keeps_its_warnings() {
     let mut world = World::at_phase(Phase::Fencing);
@@ -365,17 +368,17 @@ fn a_marked_end_keeps_its_warnings() {
         121,
     );
     assert_eq!(marker(&world)["warnings"], json!(["FenceNotAttributable"]));
-    assert_eq!(healing::fenced_source(&world.group), None);
+    assert_eq!(follow_up::fenced_source(&world.group), None);
     world.unset(ENDED);
     world.tick();
     assert_eq!(
         world.warnings(),
         [Warning::FenceNotAttributable, Warning::StatusStalled]
     );
-    assert_eq!(healing::fenced_source(&world.group), None);
+    assert_eq!(follow_up::fenced_source(&world.group), None);
 }
 
-/// A hold that a process finds on the marker alone lists every site, the run's own first. spec: PF-HLD-03
+/// A hold rebuilt from the marker alone lists every site, the run's own first. spec: PF-HLD-03
 #[test]
 fn a_hold_from_the_marker_alone_lists_every_site() {
     let mut world = World::at_phase(Phase::Promoting);

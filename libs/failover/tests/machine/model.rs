@@ -1,28 +1,28 @@
-//! A model check: every trace of the machine with its two actors, the one on the source and the one on the target.
+//! A model check of every trace of the state machine and its two actors, one on the source and one on the target.
 //!
-//! A state is the object, what the two servers do, and every fact ever told. Facts may be lost, come again and come in any
-//! order; processes are killed after any write and between their statement and their word; timers run late; another
-//! program records a failover; a site leaves the spec. Actors obey the one rule that they obey in production: no
-//! statement without `check_claimed` on the object of now. They read no server beside their own, so what is proven here
-//! rests on the record alone.
+//! A state consists of the object, the two servers' write state, and every fact reported so far. Facts may be lost,
+//! duplicated or reordered; processes may be killed after any write, or between a statement and its report; timers may
+//! fire late; another controller may record a failover; a site may leave the spec. As in production, actors send no
+//! statement without `check_claimed` on the current object. Each actor reads only its own server, so the proof rests on
+//! the record alone.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use bloodraven_failover::claim::check_claimed;
+use bloodraven_failover::ownership::claim::check_claimed;
 use bloodraven_failover::{Input, Verdict, commands, step};
+use bloodraven_types::enums::OnSyncTimeout::{self, Fail, Proceed};
 use bloodraven_types::fact::PromotionReach::{MayBeWritable, NothingWritten};
 use bloodraven_types::fact::UnfenceObstacle;
-use bloodraven_types::words::OnSyncTimeout::{self, Fail, Proceed};
 use bloodraven_types::{Command, Fact, Group, Outcome, Phase, Reason, RunRef, StepState};
 
 use crate::kit::{World, at, facts, groups};
 
-/// Later than every deadline of a phase.
+/// Seconds that exceed every phase's deadline.
 const LATE: i64 = 1000;
 /// A run has no more phases than this, so more late timers change nothing.
 const MOST_LATE_TIMERS: i64 = 4;
 
-/// One state of the whole.
+/// One state of the whole system.
 #[derive(Clone)]
 struct State {
     group: Group,
@@ -32,7 +32,7 @@ struct State {
     told: BTreeMap<String, (RunRef, Fact)>,
 }
 
-/// What a step of an actor makes of the source's fence and of the target, and what it tells.
+/// An actor's step: the new state of the source's fence, the new write state of the target, and the reported fact.
 struct Act(Option<bool>, Option<bool>, Option<Fact>);
 
 impl Act {
@@ -49,7 +49,7 @@ impl Act {
     }
 }
 
-/// Everything that an actor may do about a command, and truthfully tell.
+/// Every step that an actor may take, and truthfully report, for a command.
 fn acts(state: &State, command: &Command) -> Vec<Act> {
     match command {
         Command::ProbeGrant(_) => vec![Act::tells(facts::granted())],
@@ -88,7 +88,8 @@ fn acts(state: &State, command: &Command) -> Vec<Act> {
                 Act::opens(true, None),
             ];
             if !state.target_open {
-                // Told by a process that has not opened it; another one may still do so before this is heard.
+                // Reported by a process that has not made the target writable; another process may still do so before
+                // the report arrives.
                 acts.push(Act::tells(facts::promotion_failed(
                     Reason::PeerUnreadable,
                     NothingWritten,
@@ -134,7 +135,8 @@ impl State {
         )
     }
 
-    /// Forgets facts without a place. A run never comes back to a phase that it left, so they will not have one again.
+    /// Drops facts that the current phase rejects. A run never returns to an earlier phase, so they can never apply
+    /// again.
     fn without_stragglers(mut self) -> Self {
         let (group, now) = (self.group.clone(), at(self.now));
         self.told.retain(|_, (about, fact)| {
@@ -143,7 +145,7 @@ impl State {
         self
     }
 
-    /// Everything that can happen next.
+    /// All possible next states.
     fn successors(&self) -> Vec<Self> {
         let mut next: Vec<Self> = self.acted().into_iter().map(|(state, _)| state).collect();
         for (about, fact) in self.told.values() {
@@ -163,7 +165,7 @@ impl State {
         next
     }
 
-    /// What others may do to the object, once each.
+    /// The changes that others may make to the object, each at most once.
     fn disturbed(&self) -> Vec<Self> {
         let mut recorded = self.clone();
         groups::failed_over(&mut recorded.group, "fra", 5);
@@ -172,7 +174,7 @@ impl State {
         vec![recorded, removed]
     }
 
-    /// Every actor's step on the record of now, with what it tells.
+    /// The state after each possible actor step on the current record, with the reported fact.
     fn acted(&self) -> Vec<(Self, Option<Fact>)> {
         let about = RunRef::of(&self.group).unwrap();
         let mut next = Vec::new();
@@ -198,7 +200,7 @@ impl State {
         next
     }
 
-    /// The status writer takes an input in, and is killed after any of its writes or none.
+    /// The state after each write for an input, because the status writer may be killed after any of them.
     fn after_each_write(&self, input: Input) -> Vec<Self> {
         let mut states = Vec::new();
         let mut state = self.clone();
@@ -214,7 +216,7 @@ impl State {
         states
     }
 
-    /// What must hold in every state.
+    /// Asserts the invariants of every state.
     fn check(&self) {
         let run = self.group.run().unwrap();
         let fence = run.fence.as_ref();
@@ -248,7 +250,7 @@ impl State {
         }
     }
 
-    /// With every program alive again the run ends: actors act and are heard, and timers run.
+    /// Whether the run ends once every controller is healthy again: actors act, their facts arrive, and timers fire.
     fn ends(&self) -> bool {
         let mut state = self.clone();
         for _ in 0..12 {
@@ -268,7 +270,7 @@ impl State {
     }
 }
 
-/// Searches all traces, and gives the number of states and the ways that runs end in.
+/// Explores all traces and returns the number of states, and the outcomes and phases reached.
 fn search(cache: Option<OnSyncTimeout>) -> (usize, BTreeSet<Outcome>, BTreeSet<Phase>) {
     let mut world = cache.map_or_else(World::orders, World::with_cache);
     world.annotate("pdx");
@@ -297,8 +299,8 @@ fn search(cache: Option<OnSyncTimeout>) -> (usize, BTreeSet<Outcome>, BTreeSet<P
     (seen.len(), outcomes, phases)
 }
 
-/// In no reachable state is a promotion asked for without a proven fence, or do both sites take writes; every end says the
-/// truth about the two servers, and from every state the run can still end. spec: PF-PRO-01, PF-DUR-12 report: B22
+/// In no reachable state is a promotion commanded without a proven fence or are both sites writable; every outcome
+/// matches the servers' state, and the run can always still end. spec: PF-PRO-01, PF-DUR-12 report: B22
 #[test]
 fn the_old_writer_has_stopped_before_the_new_one_starts() {
     let (states, outcomes, phases) = search(None);
@@ -307,7 +309,7 @@ fn the_old_writer_has_stopped_before_the_new_one_starts() {
     assert_eq!(phases.len(), 9, "all but the deferral and the cache: {phases:?}");
 }
 
-/// The same with a cache, whichever its policy. spec: PF-DFY-08 report: B22
+/// The same invariants hold with a cache, under either policy. spec: PF-DFY-08 report: B22
 #[test]
 fn a_cache_changes_nothing_about_it() {
     for policy in [Proceed, Fail] {

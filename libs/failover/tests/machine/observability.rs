@@ -1,16 +1,15 @@
-//! What people and dashboards are told.
+//! The status, Events and metrics that users and dashboards see.
 
 use bloodraven_failover::Effect;
+use bloodraven_types::enums::OnSyncTimeout::Proceed;
 use bloodraven_types::fact::PromotionReach::{MayBeWritable, Writable};
 use bloodraven_types::fact::UnfenceObstacle;
-use bloodraven_types::words::OnSyncTimeout::Proceed;
 use bloodraven_types::{EventReason, Fact, Outcome, Phase, Reason, StepState};
 use serde_json::{Value, json};
 
 use crate::kit::{IAD, PDX, World, at, facts, groups};
 
-/// A run with a cache, timed to the second, ends with this block, name by name.
-/// spec: PF-OBS-06, PF-PUB-01
+/// A run with a cache ends with exactly the documented status block. spec: PF-OBS-06, PF-PUB-01
 #[test]
 fn a_run_ends_with_its_documented_block() {
     let mut world = World::with_cache(Proceed);
@@ -89,7 +88,7 @@ fn example(run_id: &str) -> Value {
     })
 }
 
-/// The Events of a run that goes well, in their order; none of them is a warning. spec: PF-OBS-04
+/// A successful run emits its Events in order, and none is a warning. spec: PF-OBS-04
 #[test]
 fn the_events_of_a_run_that_goes_well() {
     let world = World::at_phase(Phase::Succeeded);
@@ -137,7 +136,7 @@ fn each_event_has_its_documented_type() {
     }
 }
 
-/// Every end has its Events, its count and its duration, once. spec: PF-OBS-03, PF-OBS-04
+/// Each outcome emits its Events and is counted and timed once. spec: PF-OBS-03, PF-OBS-04
 #[test]
 fn every_end_is_told_and_counted_once() {
     use EventReason::{

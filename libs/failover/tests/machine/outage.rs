@@ -1,14 +1,14 @@
-//! For how long no client could write, as records tell it.
+//! The duration of the write outage, as derived from the records.
 
 use std::time::Duration;
 
-use bloodraven_failover::outage::{OutageTimes, of_emergency, of_planned};
+use bloodraven_failover::status::outage::{OutageTimes, of_emergency, of_planned};
 use bloodraven_types::{EmergencyFailover, Outcome, Phase, StepState};
 
 use crate::kit::{IAD, PDX, World, at, server};
 
-/// The outage is from the fence's proof to the promotion's, or to the end of a run that gave the source back; a run that does not
-/// know of a writer at its end, or never fenced, has none. spec: X-OBS-01
+/// The outage runs from the proven fence to the confirmed promotion or the end of a successful rollback; a run that
+/// never fenced, or ended without a known writer, reports none. spec: X-OBS-01
 #[test]
 fn the_outage_is_between_two_proofs() {
     let mut run = World::at_phase(Phase::Succeeded).run().clone();
@@ -40,7 +40,8 @@ fn the_outage_is_between_two_proofs() {
     assert_eq!(of_planned(&run), OutageTimes::default(), "it has not ended");
 }
 
-/// An emergency's outage is from the report of the loss to the promotion; one that promoted no site has none. spec: X-OBS-01
+/// An emergency failover's outage runs from the loss report to the promotion; without a promotion, none is reported.
+/// spec: X-OBS-01
 #[test]
 fn an_emergencys_outage_begins_with_the_loss() {
     let run = |outcome: &str| -> EmergencyFailover {

@@ -1,31 +1,32 @@
-//! Every outcome with every reason that may stand beside it, each pair made by its cause.
+//! Every valid pair of outcome and reason, each produced by its real cause.
 
 use std::collections::BTreeSet;
 
 use bloodraven_failover::planned::absence::Manager;
+use bloodraven_types::enums::OnSyncTimeout::Fail;
 use bloodraven_types::fact::PromotionReach::{MayBeWritable, NothingWritten, Writable};
 use bloodraven_types::fact::{Fact, UnfenceObstacle};
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::words::OnSyncTimeout::Fail;
 use bloodraven_types::{Outcome, Phase, Reason, SiteRole, SiteState};
 use serde_json::json;
 
 use crate::kit::{Ending, FRA, IAD, PDX, World, at, facts, groups, site};
 
-/// Every pair of the interface. One that no program causes is none; `InternalError` has a test of its own.
+/// Every documented pair, except those with `InternalError`, which has its own test. A pair that no controller causes
+/// does not belong in the list.
 fn pairs() -> impl Iterator<Item = (Outcome, Reason)> {
     let reasons = Reason::ALL.iter().filter(|reason| **reason != Reason::InternalError);
     reasons.flat_map(|reason| reason.outcomes().iter().map(|outcome| (*outcome, *reason)))
 }
 
-/// What a run may tell that ends so.
+/// The reasons that may accompany the outcome `wanted`.
 pub(crate) fn reasons_beside(wanted: Outcome) -> impl Iterator<Item = Reason> {
     pairs()
         .filter(move |(outcome, _)| *outcome == wanted)
         .map(|(_, reason)| reason)
 }
 
-/// Whether a run may end so.
+/// Whether a run may end with this outcome and reason.
 pub(crate) fn is_legal((outcome, reason): Ending) -> bool {
     let Some(reason) = reason else {
         return outcome == Outcome::Succeeded;
@@ -33,7 +34,7 @@ pub(crate) fn is_legal((outcome, reason): Ending) -> bool {
     pairs().any(|pair| pair == (outcome, reason))
 }
 
-/// A request that a change of the group refuses at once.
+/// A request that is rejected immediately because of `change`.
 fn refused(change: impl FnOnce(&mut World)) -> World {
     let mut world = World::orders();
     change(&mut world);
@@ -41,7 +42,7 @@ fn refused(change: impl FnOnce(&mut World)) -> World {
     world
 }
 
-/// A run of this phase that a fact turns back, ended with the source writable again, and ended with the source left fenced.
+/// The two endings of a run that `fact` rolls back: with the source writable again, and with the source left fenced.
 fn turned_back(world: &World, fact: Fact) -> [World; 2] {
     let mut turned = world.clone();
     turned.tell(fact);
@@ -70,7 +71,7 @@ fn stalled(phase: Phase, fact: &Fact) -> World {
     world
 }
 
-/// A run for which no topology manager answers.
+/// A run whose topology manager is absent.
 fn without_manager(phase: Phase) -> World {
     let mut world = World::at_phase(phase);
     world.hear(Manager::Absent, 300);
@@ -84,7 +85,7 @@ fn legacy(phase: &str) -> World {
     world
 }
 
-/// Requests that never begin.
+/// Requests that end without starting.
 fn not_started() -> Vec<World> {
     let mut canceled = World::at_phase(Phase::Deferred);
     canceled.remove_request();
@@ -134,7 +135,7 @@ fn not_started() -> Vec<World> {
     ]
 }
 
-/// Runs that are turned back before anything was written to their target.
+/// Runs that roll back before anything was written to their target.
 fn turned_back_all() -> Vec<World> {
     let cached = |phase| {
         let mut world = World::at_phase(phase);
@@ -175,7 +176,7 @@ fn turned_back_all() -> Vec<World> {
         .collect()
 }
 
-/// Runs that end without going back, or whose way back finds something else.
+/// Runs that end without a rollback, or whose rollback meets another problem.
 fn otherwise() -> Vec<World> {
     let removed = |phase| {
         let mut world = World::at_phase(phase);
@@ -216,9 +217,8 @@ fn otherwise() -> Vec<World> {
     ]
 }
 
-/// Every pair of the interface comes of its cause, and no cause here makes another one. `cargo xtask reference` looks that each fact which
-/// causes one here is told by a program.
-/// spec: PF-OBS-01
+/// The causes here produce every documented pair and no other. `cargo xtask reference` checks that a controller really
+/// reports each fact used here. spec: PF-OBS-01
 #[test]
 fn every_pair_of_the_tables_is_made() {
     let wanted: BTreeSet<(Outcome, Reason)> = pairs().collect();

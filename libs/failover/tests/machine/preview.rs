@@ -1,14 +1,14 @@
-//! A dry run's judgement of the object is the one of a real request.
+//! A dry run evaluates the object exactly as a real request does.
 
 use bloodraven_failover::planned::preview;
 use bloodraven_failover::{Input, Verdict, Write, step};
 use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest};
-use bloodraven_types::words::SiteState;
+use bloodraven_types::enums::SiteState;
 use bloodraven_types::{ConfigDuration, Group, RunId};
 
 use crate::kit::groups::{IAD, PDX, at, failed_over, orders, status_of};
 
-/// Whether a real request would ask for the claim at once.
+/// Whether a real request would ask for the claim immediately.
 fn accepted(group: &Group, value: &str) -> bool {
     let mut asked = group.clone();
     asked.annotations.insert(PLANNED_FAILOVER.to_owned(), value.to_owned());
@@ -27,8 +27,8 @@ fn accepted(group: &Group, value: &str) -> bool {
     }
 }
 
-/// Whatever the group looks like, a dry run finds nothing exactly when a real request would be accepted, and names what a real
-/// one would be refused for. spec: X-PRE-01, X-DRY-01, X-CAS-01
+/// A dry run finds no problem exactly when a real request would be accepted, and otherwise names the reason.
+/// spec: X-PRE-01, X-DRY-01, X-CAS-01
 #[test]
 fn a_preview_says_what_a_request_would_meet() {
     type Change = fn(&mut Group);

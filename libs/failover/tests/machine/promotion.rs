@@ -1,8 +1,9 @@
-//! The promotion, its record, its publication.
+//! The promotion, its record and its publication.
 
-use bloodraven_failover::history;
+use bloodraven_failover::Effect;
+use bloodraven_failover::ownership::claim;
 use bloodraven_failover::planned::{PromotionStage, promotion_stage};
-use bloodraven_failover::{Effect, claim};
+use bloodraven_failover::status::history;
 use bloodraven_types::annotation::{CONFIRMED, LAST_FAILOVER, LAST_FAILOVER_TARGET, LAST_FAILOVER_WATERMARK};
 use bloodraven_types::fact::PromotionReach::{MayBeWritable, NothingWritten, Writable};
 use bloodraven_types::fact::{Fact, PromotionFailed};
@@ -11,8 +12,8 @@ use bloodraven_types::{Command, EventReason, Outcome, Phase, Reason, StepState, 
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, server, site};
 
-/// Recorded, published, released, `Publishing`, `Succeeded`: each write in its order, and the claim is free before the last
-/// two. Once it is recorded nothing is promoted again, also after a restart. spec: PF-PUB-01, PF-CLM-06, PF-PRO-06
+/// The final steps happen in order (record, publish, release the claim, `Publishing`, `Succeeded`), and once the
+/// promotion is recorded it is never commanded again. spec: PF-PUB-01, PF-CLM-06, PF-PRO-06
 #[test]
 fn the_tail_goes_in_its_order() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -79,8 +80,8 @@ fn the_tail_goes_in_its_order() {
     }));
 }
 
-/// DNS that does not follow is a warning of a success, and the error is on the record; a group without a record in DNS has none in its run.
-/// spec: PF-PUB-01, PF-PUB-02, PF-OBS-04
+/// A failed DNS update is recorded with its error as a warning on a successful run; a group without DNS gets no DNS
+/// status. spec: PF-PUB-01, PF-PUB-02, PF-OBS-04
 #[test]
 fn dns_that_does_not_follow_is_a_warning() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -100,8 +101,8 @@ fn dns_that_does_not_follow_is_a_warning() {
     );
 }
 
-/// Labels that could not be moved are named where the run ended, in its record and in its Event: clients may still be sent to the source.
-/// spec: PF-PUB-01, PF-PUB-02
+/// Role labels that could not be updated are reported in the final record and Event, because clients may still be
+/// routed to the source. spec: PF-PUB-01, PF-PUB-02
 #[test]
 fn labels_that_are_left_are_named_at_the_end() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -110,12 +111,12 @@ fn labels_that_are_left_are_named_at_the_end() {
         published.label_error = Some("pods of \"pdx\": 403".to_owned());
     }));
     assert_eq!(world.ending(), (Outcome::Succeeded, None));
-    let message = "promoted \"pdx\"; the role labels are still to be moved: pods of \"pdx\": 403";
+    let message = "promoted \"pdx\"; the role labels have not been updated yet: pods of \"pdx\": 403";
     assert_eq!(world.run().message, message);
     assert_eq!(world.event(EventReason::PlannedFailoverSucceeded), message);
 }
 
-/// A peer silent at the confirmation is a warning of a success. spec: PF-ADM-13
+/// A peer that is unreachable at the confirmation produces a warning on a successful run. spec: PF-ADM-13
 #[test]
 fn a_peer_silent_at_the_confirmation_is_a_warning() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -135,8 +136,7 @@ fn a_peer_silent_at_the_confirmation_is_a_warning() {
     );
 }
 
-/// A failover record never moves to an older time: not before the intent, and not behind a newer record.
-/// spec: PF-PUB-03
+/// A failover record is never dated before the promotion intent and never replaces a newer record. spec: PF-PUB-03
 #[test]
 fn the_failover_record_never_moves_back() {
     let mut world = World::orders();
@@ -162,7 +162,7 @@ fn the_failover_record_never_moves_back() {
     assert_eq!(world.group.status.last_failover, None);
 }
 
-/// A failover right after another one is recorded as the later of the two, although both are of one second. spec: PF-PUB-03
+/// A failover in the same second as the previous one is recorded as the later of the two. spec: PF-PUB-03
 #[test]
 fn two_failovers_in_a_second_are_told_apart() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -176,8 +176,8 @@ fn two_failovers_in_a_second_are_told_apart() {
     assert_eq!(world.group.status.last_failover.as_ref().unwrap().target, site(PDX));
 }
 
-/// After a possible write: what could merely not be seen is unconfirmed, what cannot be explained is held, and every pair is
-/// one of the table. spec: PF-PRO-03, PF-PRO-04, PF-PRO-08, PF-PRO-09, PF-OBS-01
+/// After a possible write to the target, an unobservable result is `PromotedUnconfirmed` and an unexplainable one
+/// causes a hold, each with a documented reason. spec: PF-PRO-03, PF-PRO-04, PF-PRO-08, PF-PRO-09, PF-OBS-01
 #[test]
 fn after_a_possible_write_nothing_is_guessed() {
     use Outcome::{ManualRecoveryRequired, PromotedUnconfirmed};
@@ -210,7 +210,7 @@ fn after_a_possible_write_nothing_is_guessed() {
     }
 }
 
-/// A promotion reported by another server than the intended one cannot be explained. spec: PF-PRO-09
+/// A promotion reported by a server other than the intended one requires manual recovery. spec: PF-PRO-09
 #[test]
 fn a_promotion_of_another_server_is_held() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -221,7 +221,8 @@ fn a_promotion_of_another_server_is_held() {
     assert_eq!(world.group.annotation(LAST_FAILOVER), None);
 }
 
-/// A promoter that says nothing for two minutes and a moment is not taken to have done nothing. spec: PF-PRO-08
+/// If the promoter does not report within two minutes plus a grace period, the promotion is unconfirmed, not assumed to
+/// have failed. spec: PF-PRO-08
 #[test]
 fn a_silent_promoter_is_not_taken_to_have_done_nothing() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -233,7 +234,7 @@ fn a_silent_promoter_is_not_taken_to_have_done_nothing() {
     assert_eq!(world.count(EventReason::PlannedFailoverFailed), 1);
 }
 
-/// Once the record is durable a failure of another attempt says nothing, and no deadline takes the promotion back. spec: PF-CLM-06
+/// Once the promotion is recorded, neither another attempt's failure nor a deadline undoes it. spec: PF-CLM-06
 #[test]
 fn a_recorded_promotion_is_final() {
     for reached in [NothingWritten, MayBeWritable] {
@@ -245,8 +246,8 @@ fn a_recorded_promotion_is_final() {
     }
 }
 
-/// With all publishers down the claim is given back 45 s after the promotion was confirmed, since the loss of the new primary would wait
-/// for it: DNS that does not follow is a warning. spec: X-NOW-01, PF-PUB-02
+/// With all publishers down, the claim is released 45 s after the confirmation, with a DNS warning, so that it cannot
+/// block a failover from the new primary. spec: X-NOW-01, PF-PUB-02
 #[test]
 fn a_publication_that_never_comes_keeps_no_claim() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -266,7 +267,7 @@ fn a_publication_that_never_comes_keeps_no_claim() {
     assert_eq!(world.warnings(), [Warning::DNSUpdateFailed]);
 }
 
-/// The claim is given back and the write that says so of the run is lost, with no publisher there: the run ends all the same.
+/// A run that released its claim but lost the following status write still succeeds without a publisher.
 /// spec: PF-DUR-05
 #[test]
 fn a_promotion_that_gave_its_claim_back_ends_without_a_publisher() {
@@ -279,7 +280,7 @@ fn a_promotion_that_gave_its_claim_back_ends_without_a_publisher() {
     assert_eq!(world.ending(), (Outcome::Succeeded, None));
 }
 
-/// A publication that nothing recorded is a stray message.
+/// A publication report for an unrecorded promotion is ignored.
 #[test]
 fn an_unrecorded_promotion_is_not_published() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -288,7 +289,7 @@ fn an_unrecorded_promotion_is_not_published() {
     assert_eq!(world.group, before);
 }
 
-/// The classified sites of the failing step are part of the hold. spec: PF-HLD-01
+/// The hold lists the ambiguous sites that the failing step reported. spec: PF-HLD-01
 #[test]
 fn the_hold_lists_what_the_failing_step_classified() {
     let mut world = World::at_phase(Phase::Promoting);
@@ -302,17 +303,17 @@ fn the_hold_lists_what_the_failing_step_classified() {
     assert_eq!(hold.ambiguous_sites, [site(IAD), site(PDX), site(FRA)]);
 }
 
-/// A fenced set over the annotation's limit is recorded without a watermark, and the record is still known as the run's own.
-/// spec: PF-PUB-01 report: B07
+/// A fenced set over the annotation's size limit is recorded without a watermark, and the record is still recognized as
+/// the run's own. spec: PF-PUB-01 report: B07
 #[test]
 fn a_huge_fenced_set_is_recorded_without_a_watermark() {
     let huge = (0..6000)
         .map(|number| format!(":{}", 2 * number + 1_000_000))
         .collect::<String>();
     let huge = format!("{}{huge}", server(IAD));
-    assert!(huge.len() > bloodraven_failover::history::WATERMARK_LIMIT / 2);
+    assert!(huge.len() > bloodraven_failover::status::history::WATERMARK_LIMIT / 2);
     let huge = format!("{huge},{}", huge.replace(":1", ":21"));
-    assert!(huge.len() > bloodraven_failover::history::WATERMARK_LIMIT);
+    assert!(huge.len() > bloodraven_failover::status::history::WATERMARK_LIMIT);
     let mut world = World::at_phase(Phase::Fencing);
     world.tell(facts::fenced_with(&huge));
     world.tell(facts::drained());

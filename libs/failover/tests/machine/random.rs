@@ -1,14 +1,15 @@
-//! Random walks: any facts in any order at any time, with a group that changes under the run.
+//! Random walks: any facts in any order at any time, while the group changes during the run.
 
 use std::collections::BTreeSet;
 
-use bloodraven_failover::claim::{Claim, holder};
-use bloodraven_failover::{Effect, roles};
+use bloodraven_failover::Effect;
+use bloodraven_failover::ownership::claim::{Claim, holder};
+use bloodraven_failover::status::roles;
+use bloodraven_types::enums::OnCooldown;
+use bloodraven_types::enums::OnSyncTimeout::{Fail, Proceed};
 use bloodraven_types::fact::PromotionReach::{MayBeWritable, NothingWritten, Writable};
 use bloodraven_types::fact::{Fact, UnfenceObstacle};
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::words::OnCooldown;
-use bloodraven_types::words::OnSyncTimeout::{Fail, Proceed};
 use bloodraven_types::{Command, Outcome, Phase, Reason, RunId, SiteRole, SiteState, StepState, WaitReason};
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -16,7 +17,8 @@ use uuid::Uuid;
 use crate::kit::{FRA, IAD, PDX, World, at, facts, groups, gtids, site};
 use crate::pairs;
 
-/// What the programs may tell in each phase, for every reason that they have. What lets the run go on comes first, and is told often.
+/// The facts that controllers may report in `phase`, with every reason. Facts that advance the run are repeated to make
+/// them more likely.
 fn words_of(phase: Phase) -> Vec<Fact> {
     use Reason::{AuthorityChanged, FenceFailed, LagTimeout, SourceLost, SourceUnfenced, TargetLost};
     let (goes_on, others) = match phase {
@@ -95,10 +97,10 @@ fn promotions() -> Vec<Fact> {
     words
 }
 
-/// How many different steps there are: what happens, and how.
+/// The number of distinct choices for a step. Each encodes an action and its variant.
 const CHOICES: usize = 32 * 720_720;
 
-/// One step of a walk. `choice` is spent on what happens, and on how.
+/// Takes one step of a walk. `choice` selects the action and its variant.
 fn wander(world: &mut World, choice: usize) {
     let (what, how) = (choice % 32, choice / 32);
     let phase = world.group.run().map(|run| run.phase);
@@ -136,7 +138,7 @@ fn wander(world: &mut World, choice: usize) {
     }
 }
 
-/// The group changes under the run.
+/// Changes the group during the run.
 fn disturb(world: &mut World, how: usize) {
     let second = at(world.now).to_string();
     match how % 28 {
@@ -165,7 +167,7 @@ fn disturb(world: &mut World, how: usize) {
             world.tick();
             world.group.spec.sites = groups::orders().spec.sites;
         }
-        // An emergency takes a free claim, and gives it back.
+        // An emergency failover takes a free claim, and later releases it.
         26 if holder(&world.group) == Claim::Free => {
             let epoch = world.group.epoch().next();
             world.group.status.claim = Some(ClaimStatus {
@@ -186,8 +188,8 @@ fn disturb(world: &mut World, how: usize) {
     world.touch();
 }
 
-/// What holds after every step of every walk. `World` itself holds each write against the revision, the epoch, the fields
-/// and claims of others and the finality of an end.
+/// Asserts the invariants after each step. `World` itself checks each write's revision and epoch, that others' fields
+/// and claims are untouched, and that a terminal record is final.
 fn check(world: &World) {
     let Some(run) = world.group.run() else { return };
     let fence = run.fence.as_ref();
@@ -210,7 +212,7 @@ fn check(world: &World) {
     assert!(roles.filter(|role| *role == roles::PublishedRole::Primary).count() <= 1);
 }
 
-/// A group with or without a cache, or within a cooldown that a request waits for.
+/// The initial world: a group with a cache, without one, or in a cooldown that defers requests.
 fn beginning(of: usize) -> World {
     match of {
         0 => World::with_cache(Fail),
@@ -228,8 +230,9 @@ fn beginning(of: usize) -> World {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-    /// Whatever is told in whatever order, at whatever time, with another program after the claim: no step panics, one revision a write, one epoch a
-    /// claim, no other's claim is taken or released by the run, an end is left only by a new request and told, and every end is one of the table.
+    /// For any facts, order and timing, with another controller competing for the claim: no step panics, each write
+    /// adds one revision and each claim one epoch, the run never takes or releases another's claim, only a new request
+    /// replaces a finished run, and every ending is reported and documented.
     /// spec: PF-DUR-01, PF-CLM-01, PF-OBS-01 report: B37
     #[test]
     fn any_walk_keeps_the_rules(begins in 0_usize..6, choices in prop::collection::vec(0_usize..CHOICES, 1..200)) {

@@ -1,9 +1,9 @@
-//! The re-assert: who is named, and which live answers let the named site be opened.
+//! The re-assert: which site is named, and which live responses allow making it writable.
 
-use bloodraven_failover::judge::Answers;
+use bloodraven_failover::checks::judge::Answers;
 use bloodraven_failover::repair::reassert::{NotNow, judge, named, not_before};
 use bloodraven_failover::repair::{Named, NamedBy};
-use bloodraven_failover::summary::due;
+use bloodraven_failover::status::summary::due;
 use bloodraven_types::fact::UnfenceObstacle;
 use bloodraven_types::{
     ConfigDuration, HolderIdentity, LeaseDuration, LeaseEpoch, LeaseState, ObjectUid, Outcome, Reason, ResourceVersion,
@@ -24,7 +24,7 @@ fn lease_of(name: &str, state: LeaseState) -> WriteLease {
     }
 }
 
-/// `iad` is fenced and all others follow it: what the re-assert is for.
+/// The situation that the re-assert repairs: `iad` is fenced and all other sites replicate from it.
 fn all_sites_read_only() -> Answers {
     let mut answers = servers::healthy();
     answers.insert(site(IAD), Ok(servers::detached(IAD)));
@@ -40,8 +40,9 @@ fn iad() -> Named {
     }
 }
 
-/// The latest run's own fence goes before the last failover, and that before the lease's last holder in whatever state it is;
-/// without any of them no site is named, and one that is never promoted never is. spec: PF-HEA-01, PF-HEA-02, PF-HEA-03
+/// The latest run's own fence takes precedence over the last failover, then the lease's last holder in any state, then
+/// the replicas' source; otherwise no site is named, and a non-promotable site never is.
+/// spec: PF-HEA-01, PF-HEA-02, PF-HEA-03
 #[test]
 fn the_most_specific_naming_counts() {
     let group = groups::orders();
@@ -57,7 +58,7 @@ fn the_most_specific_naming_counts() {
         "never promoted"
     );
 
-    // A sidecar that has never reached the API server has made no lease: the followers tell who was primary.
+    // A sidecar that never reached the API server created no lease, so the replicas' source identifies the primary.
     let mut followed = group.clone();
     let followers = followed.status.sites.iter_mut().filter(|status| status.name != IAD);
     followers.for_each(|status| status.source_host = Some("iad:3306".to_owned()));
@@ -107,8 +108,8 @@ fn the_most_specific_naming_counts() {
     );
 }
 
-/// A fence that a run could not attribute is no program's to lift, whatever else names its site, until a later failover is recorded.
-/// spec: PF-RBK-06, PF-HEA-01
+/// No controller lifts a fence that a run could not attribute, whatever else names the site, until a later failover is
+/// recorded. spec: PF-RBK-06, PF-HEA-01
 #[test]
 fn an_unattributable_fence_is_lifted_by_no_program() {
     let mut group = World::left_fenced(UnfenceObstacle::FenceNotAttributable).group;
@@ -124,9 +125,9 @@ fn an_unattributable_fence_is_lifted_by_no_program() {
     assert_eq!(named(&group, Some(&lease)).unwrap().by, NamedBy::LastFailover);
 }
 
-/// What only an administrator lifts stays so when a later request, even one that is refused at once, has taken the run's block: a fence of
-/// others, and whatever a block of another release has fenced, which may be any site. It is over once a site was seen to take writes for a
-/// while, so that a later fence of the product's own is lifted again. spec: PF-HEA-01, PF-DUR-10
+/// A fence that only an administrator may lift (a foreign one, or a legacy run's on any site) stays protected even
+/// after a later request replaces the run's status. The protection ends once a site has been seen writable for a while,
+/// so that Bloodraven's own later fences are lifted again. spec: PF-HEA-01, PF-DUR-10
 #[test]
 fn what_is_left_to_people_outlives_its_block() {
     let lease = lease_of(IAD, LeaseState::Released);
@@ -146,7 +147,7 @@ fn what_is_left_to_people_outlives_its_block() {
             "the refused request changes nothing"
         );
 
-        // A look of before the fence, or of a clock that is ahead, lifts nothing.
+        // An observation from before the fence, or from a clock that is ahead, does not end the protection.
         world.group.status.active_site = Some(site(IAD));
         let source = groups::status_of(&mut world.group, IAD);
         (source.state, source.last_seen) = (SiteState::Writable, Some(at(20)));
@@ -160,8 +161,8 @@ fn what_is_left_to_people_outlives_its_block() {
     }
 }
 
-/// Every site answers read-only and the named server lacks nothing: it is opened. Each single thing that is amiss keeps
-/// it shut, and is named. spec: PF-HEA-02
+/// The named server is made writable if every site responds read-only and the server lacks nothing; any single problem
+/// prevents that and is reported. spec: PF-HEA-02
 #[test]
 fn one_thing_amiss_keeps_it_shut() {
     let group = groups::orders();
@@ -186,7 +187,7 @@ fn one_thing_amiss_keeps_it_shut() {
         servers::answer(&mut writable, name).super_read_only = false;
         let judged = judge(&group, &iad(), &writable);
         let expected = if name == IAD {
-            // Only administrators can write to it, and it is to take the writes of applications.
+            // Only administrators can write to the named server, so it still needs to be opened to applications.
             Ok(server(IAD))
         } else {
             Err(NotNow::Writable { site: site(name) })
@@ -226,8 +227,8 @@ fn one_thing_amiss_keeps_it_shut() {
     ));
 }
 
-/// What any other site has executed or only received, and what the record says, must all be on the named server; what it lacks
-/// is told exactly. A set that cannot be parsed proves nothing. spec: PF-HEA-02
+/// The named server must have the recorded set and every transaction that another site executed or received; missing
+/// transactions are listed exactly, and an unparsable set proves nothing. spec: PF-HEA-02
 #[test]
 fn it_must_lack_nothing() {
     let group = groups::orders();
@@ -265,8 +266,8 @@ fn it_must_lack_nothing() {
     );
 }
 
-/// Whatever the sites answer: a server is only ever said to be opened when all of them answered read-only, it is the named one,
-/// and its set contains every other one. spec: PF-HEA-02
+/// For any responses, a server is approved only if all sites responded read-only, it is the named server, and its set
+/// contains every other set. spec: PF-HEA-02
 #[test]
 fn no_answers_open_it_wrongly() {
     let group = groups::orders();
@@ -316,8 +317,8 @@ fn no_answers_open_it_wrongly() {
     assert!(opened > 500, "only {opened} of the worlds could be helped");
 }
 
-/// The next one begins ten seconds after the intent of the last one, whatever became of that: the cooldown is about roles that move, and
-/// this one moves none. spec: PF-HEA-02, X-NOW-01
+/// The next re-assert may start ten seconds after the previous intent, whatever its result; the failover cooldown does
+/// not apply, because no role moves. spec: PF-HEA-02, X-NOW-01
 #[test]
 fn no_cooldown_keeps_a_group_without_its_writer() {
     let mut group = groups::orders();

@@ -1,20 +1,20 @@
-//! Replacing a site's data: who may ask for it, where it comes from, and that a site without data is taken for none.
+//! Recloning a site: which requests are accepted, which donor is used, and how a site without data is treated.
 
 use bloodraven_failover::Refusal;
 use bloodraven_failover::emergency::choose;
 use bloodraven_failover::planned::validate;
-use bloodraven_failover::reclone::{Asked, Progress, begun, has_no_data, judge, progress, standing, survey};
+use bloodraven_failover::repair::reclone::{Asked, Progress, begun, has_no_data, judge, progress, standing, survey};
 use bloodraven_types::emergency::Surveyed;
+use bloodraven_types::enums::{ConvergenceReason, ReclonePhase, Unpromotable};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::reclone::GIVEN_UP;
-use bloodraven_types::words::{ConvergenceReason, ReclonePhase, Unpromotable};
 use bloodraven_types::{Group, Reason, Reclone, RecloneRequest, WaitReason};
 
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, server, servers, site};
 
 const OWNER: &str = "topology-manager 1";
 
-/// `pdx` holds three transactions of its own.
+/// A group in which `pdx` has three errant transactions.
 fn diverged() -> Group {
     let mut group = groups::orders();
     groups::status_of(&mut group, PDX).divergent_gtid = Some(gtids(PDX, "7-9"));
@@ -45,8 +45,8 @@ fn under_way(phase: ReclonePhase) -> Group {
     group
 }
 
-/// Only just the set that the site shows, or the group's name where it shows none, lets its data be thrown away; each refusal says what to
-/// write. Never the primary's.
+/// A reclone must confirm the site's divergent set, or the group's name if there is none, and never targets the
+/// primary; each refusal shows the value to use.
 #[test]
 fn only_what_was_looked_at_is_thrown_away() {
     let group = diverged();
@@ -62,10 +62,10 @@ fn only_what_was_looked_at_is_thrown_away() {
     refused(&group, "iad:confirm=orders", "is the primary");
     let mut without = diverged();
     without.status.active_site = None;
-    refused(&without, "fra:confirm=orders", "no site is known to be the primary");
+    refused(&without, "fra:confirm=orders", "the primary is unknown");
 }
 
-/// Beside a failover, a hold or another program's work on the sites nothing is thrown away; a repair that takes moments is waited for.
+/// A reclone is refused during another actor's work or another site's reclone, and waits for a brief repair.
 #[test]
 fn no_other_programs_work_is_disturbed() {
     let mut group = diverged();
@@ -78,11 +78,11 @@ fn no_other_programs_work_is_disturbed() {
     refused(&busy, "fra:confirm=orders", "\"pdx\" is being recloned");
 }
 
-/// The data comes from a follower before the primary, and from no site that has something of its own or does not follow.
+/// Replicas are preferred to the primary as donors, except those that have errant transactions or do not replicate.
 #[test]
 fn followers_are_copied_first() {
     let group = groups::orders();
-    let donors = |answers: &bloodraven_failover::judge::Answers| {
+    let donors = |answers: &bloodraven_failover::checks::judge::Answers| {
         let survey = survey(&group, &site(PDX), answers).unwrap();
         survey.donors.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
@@ -93,10 +93,10 @@ fn followers_are_copied_first() {
     assert_eq!(donors(&answers), [IAD]);
     servers::answer(&mut answers, PDX).super_read_only = false;
     let why = survey(&group, &site(PDX), &answers).unwrap_err();
-    assert!(why.contains("takes writes"), "{why}");
+    assert!(why.contains("is writable"), "{why}");
 }
 
-/// What the site has only received is thrown away with the rest, and so belongs to what is named and agreed to. spec: X-LAST-01
+/// Transactions that the site only received are discarded too, so they are part of the set to confirm. spec: X-LAST-01
 #[test]
 fn what_was_only_received_is_named_too() {
     let mut answers = servers::healthy();
@@ -108,8 +108,8 @@ fn what_was_only_received_is_named_too() {
     assert_eq!(survey.own.to_string(), gtids(IAD, "101-105"));
 }
 
-/// A copy is there when the server shows at least what its donor had: not while it has forgotten everything, and not when it shows
-/// everything and has given it up.
+/// A clone is complete only when the server has at least the donor's transactions and has not marked its data as given
+/// up.
 #[test]
 fn a_set_alone_is_no_copy() {
     let group = under_way(ReclonePhase::Cloning);
@@ -132,8 +132,8 @@ fn a_set_alone_is_no_copy() {
     ));
 }
 
-/// A site that has given its data up is no candidate of an emergency and no reason to wait for one, whatever set it shows; nor is it made a
-/// follower before it has its data. A planned failover waits for the end of the copy.
+/// A site that has given up its data is neither a candidate nor a reason to wait in an emergency failover, whatever set
+/// it shows, and is not attached as a replica before it has data. A planned failover waits for the clone to finish.
 #[test]
 fn a_site_without_data_is_taken_for_none() {
     let group = under_way(ReclonePhase::Cloning);

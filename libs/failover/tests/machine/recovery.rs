@@ -1,15 +1,16 @@
-//! The return of a former primary: what is known of its tail, and what is told.
+//! The return of a former primary: how its divergent tail is classified and reported.
 
-use bloodraven_failover::recovery::{state, tail, told};
+use bloodraven_failover::repair::rejoin::{recovery_event, state, tail};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::AckersHeard;
+use bloodraven_types::enums::{ConvergenceReason, ConvergenceState, DivergentTail, RecoveryState};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::words::{ConvergenceReason, ConvergenceState, DivergentTail, RecoveryState};
 use bloodraven_types::{EmergencyFailover, EventReason, Group};
 
 use crate::kit::{FRA, IAD, PDX, at, groups, gtids, server, site};
 
-/// `iad` was replaced by `pdx` in an emergency that knew what these ackers had; this was left behind.
+/// A group in which an emergency failover replaced `iad` with `pdx`, heard from the ackers in `heard`, and left
+/// `left_behind` behind.
 fn replaced(heard: &[&str], left_behind: &str) -> Group {
     let mut group = groups::orders();
     let text = serde_json::json!({
@@ -39,8 +40,8 @@ fn set(text: &str) -> GtidSet {
     text.parse().unwrap()
 }
 
-/// Only the tail of the very primary that was replaced after its ackers were heard is known never to have been acknowledged: of
-/// that server, and nothing of what the ackers were seen to have. spec: PF-TOP-03; report: B12
+/// A tail is `NeverAcknowledged` only if it belongs to the primary that was replaced after its ackers were heard,
+/// consists of that server's transactions, and includes none that the ackers had. spec: PF-TOP-03; report: B12
 #[test]
 fn a_tail_that_no_acker_had_was_never_acknowledged() {
     let own = set(&gtids(IAD, "101-103"));
@@ -85,8 +86,8 @@ fn a_tail_that_no_acker_had_was_never_acknowledged() {
     );
 }
 
-/// A divergence blocks the recovery, a re-pointing and a reclone are one under way, and what no site can send any more takes a reclone; everything
-/// else is none. spec: PF-TOP-03. report: B74
+/// Divergence maps to `RecoveryBlocked`, repointing or recloning to `RecoveryInProgress`, purged transactions or a
+/// failed reclone to `NeedsReclone`, and anything else to no state. spec: PF-TOP-03. report: B74
 #[test]
 fn the_state_follows_from_the_convergence() {
     for convergence in ConvergenceState::ALL.iter().copied() {
@@ -107,8 +108,8 @@ fn the_state_follows_from_the_convergence() {
     }
 }
 
-/// A divergence is told once for each set, exactly; the end of a recovery once; what the object says already is not told again.
-/// spec: PF-TOP-03
+/// Each divergent set and each completed recovery is reported once, and a state already in the object is not reported
+/// again. spec: PF-TOP-03
 #[test]
 fn a_return_is_told_once() {
     let diverged = |text: &str| SiteStatus {
@@ -129,7 +130,7 @@ fn a_return_is_told_once() {
         source_convergence_state: Some(ConvergenceState::Converged),
         ..SiteStatus::default()
     };
-    let say = |before: Option<&SiteStatus>, now: &SiteStatus| told(before, now, &site(PDX));
+    let say = |before: Option<&SiteStatus>, now: &SiteStatus| recovery_event(before, now, &site(PDX));
     for before in [None, Some(&in_progress), Some(&converged), Some(&diverged("a:1-2"))] {
         let (reason, message) = say(before, &diverged("a:1-3")).unwrap();
         assert_eq!(reason, EventReason::DataLossDetected);

@@ -1,13 +1,13 @@
-//! What is set right by itself: what is wanted of each sight, and when another program or run holds the sites.
+//! Automatic repairs: the action for each observed state, including while another actor or run holds the claim.
 
 use std::time::Duration;
 
-use bloodraven_failover::claim::Claim;
-use bloodraven_failover::claimant::{Claimant, take};
-use bloodraven_failover::detection::PrimarySight;
+use bloodraven_failover::health::detection::PrimarySight;
+use bloodraven_failover::ownership::claim::Claim;
+use bloodraven_failover::ownership::claimant::{Claimant, take};
 use bloodraven_failover::repair::{KeptBy, NamedBy, Resolution, Seen, Wanted, split, wanted};
+use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::words::EmergencyPhase;
 use bloodraven_types::{ConfigDuration, EventReason, Group, Phase, SiteName, SiteRole, Timestamp};
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, groups, server, site};
@@ -37,14 +37,14 @@ fn foreign(names: &[&str]) -> PrimarySight {
     PrimarySight::ForeignWritable(names.iter().map(|name| site(name)).collect())
 }
 
-/// `iad` was promoted last, and no site takes writes now.
+/// A group whose last failover promoted `iad`.
 fn promoted() -> Group {
     let mut group = groups::orders();
     groups::failed_over(&mut group, IAD, -10_000);
     group
 }
 
-/// The group with the claim held: by every kind, a run, a hold, an emergency.
+/// One group for each claim holder: a run, a hold, and every other claim kind.
 fn claimed() -> Vec<Group> {
     let mut groups = vec![
         World::at_phase(Phase::Fencing).group,
@@ -65,8 +65,8 @@ fn claimed() -> Vec<Group> {
     groups
 }
 
-/// The site that was promoted last is kept and the others are fenced; without a history the priorities tell, in their order;
-/// without either nothing is fenced, and the Event says what a human can do. spec: PF-TOP-02
+/// In a split brain, the last promoted site is kept and the others are fenced; without a history the priorities decide;
+/// without either, nothing is fenced and the Event explains the fix. spec: PF-TOP-02
 #[test]
 fn the_history_names_the_writer_to_keep() {
     let mut group = groups::orders();
@@ -74,7 +74,7 @@ fn the_history_names_the_writer_to_keep() {
         panic!("nothing tells")
     };
     assert_eq!(sites, [site(IAD), site(PDX)]);
-    let (reason, message) = asked(&group, &both()).told().unwrap();
+    let (reason, message) = asked(&group, &both()).to_event().unwrap();
     assert_eq!(reason, EventReason::SplitBrainDetected);
     assert!(message.contains("spec.splitBrainPolicy.sitePriorities"), "{message}");
 
@@ -89,9 +89,9 @@ fn the_history_names_the_writer_to_keep() {
     assert_eq!(asked(&group, &both()), resolution(PDX, KeptBy::Priorities, IAD));
     groups::failed_over(&mut group, IAD, -10);
     assert_eq!(asked(&group, &both()), resolution(IAD, KeptBy::History, PDX));
-    let (reason, message) = asked(&group, &both()).told().unwrap();
+    let (reason, message) = asked(&group, &both()).to_event().unwrap();
     assert_eq!(reason, EventReason::SplitBrainDetected);
-    assert!(message.contains("\"iad\" is kept"), "{message}");
+    assert!(message.contains("keeping \"iad\""), "{message}");
     groups::annotate_failover(&mut group, "junk", IAD);
     assert_eq!(
         asked(&group, &both()),
@@ -106,8 +106,8 @@ fn the_history_names_the_writer_to_keep() {
     );
 }
 
-/// Where one server's address is given for two sites nothing is fenced for what the other one does, whatever the history says. spec: PF-TOP-02,
-/// PF-TOP-06; report: B73
+/// If two sites have the same address, neither is fenced for the other's writes, regardless of the history.
+/// spec: PF-TOP-02, PF-TOP-06; report: B73
 #[test]
 fn one_address_for_two_sites_fences_nothing() {
     for (twin, sight) in [(PDX, both()), (AMS, foreign(&[AMS]))] {
@@ -120,8 +120,8 @@ fn one_address_for_two_sites_fences_nothing() {
     }
 }
 
-/// Of three writers all but the kept one are fenced, in the order of the spec; one that the history names and that is no
-/// writer is not kept; a site that is never promoted takes no part. spec: PF-TOP-02
+/// With three writers, all but the kept one are fenced in spec order; the history cannot keep a site that is not
+/// writable, and non-promotable sites are ignored. spec: PF-TOP-02
 #[test]
 fn all_but_one_are_fenced() {
     let mut group = groups::orders();
@@ -140,8 +140,8 @@ fn all_but_one_are_fenced() {
     assert_eq!(split::resolve(&group, &[site(PDX)]), None, "one writer is no split");
 }
 
-/// While another holds the claim, or a hold stands, or an emergency is under way, neither a second writer is fenced nor a
-/// primary opened. spec: PF-TOP-02, PF-HEA-02, PF-CLM-02, PF-HLD-02
+/// During a hold or another actor's claim, no second writer is fenced and no primary is made writable.
+/// spec: PF-TOP-02, PF-HEA-02, PF-CLM-02, PF-HLD-02
 #[test]
 fn never_under_a_claim_or_a_hold() {
     for group in claimed() {
@@ -168,8 +168,8 @@ fn never_under_a_claim_or_a_hold() {
     );
 }
 
-/// An emergency that has only been told is no obstacle; any other one is until it has ended, also while it publishes without
-/// the claim. spec: PF-HEA-02
+/// An emergency failover blocks repairs once it is past `Detected` and until it ends, including while it publishes
+/// without the claim. spec: PF-HEA-02
 #[test]
 fn an_emergency_under_way_goes_first() {
     for phase in EmergencyPhase::ALL.iter().copied() {
@@ -206,8 +206,8 @@ fn emergency(phase: EmergencyPhase) -> bloodraven_types::EmergencyFailover {
     serde_json::from_value(text).unwrap()
 }
 
-/// A site of a role that is never promoted is fenced at the sight of it, whatever holds the claim, and hold or no hold; only a bootstrap or a restore
-/// of that very site is left alone. spec: PF-TOP-06, PF-CLM-02
+/// A writable non-promotable site is fenced immediately, under any claim or hold, unless a bootstrap or restore of that
+/// site may be running. spec: PF-TOP-06, PF-CLM-02
 #[test]
 fn a_writable_reader_is_fenced_under_any_claim() {
     let none = Duration::ZERO;
@@ -248,8 +248,8 @@ fn a_writable_reader_is_fenced_under_any_claim() {
     );
 }
 
-/// A sight that has only begun may be made of looks from before the end of a run, so it has to last; between two re-asserts there is a
-/// moment, and both are told. spec: PF-HEA-02, X-NOW-01
+/// A state must persist before it is repaired, because its first probes may predate the end of a run; re-asserts are
+/// spaced apart, and a delayed or unnamed one is reported. spec: PF-HEA-02, X-NOW-01
 #[test]
 fn a_sight_has_to_last() {
     let mut group = promoted();
@@ -279,19 +279,19 @@ fn a_sight_has_to_last() {
         matches!(early, Wanted::ReassertLater { until, .. } if until == at(1005)),
         "{early:?}"
     );
-    assert_eq!(early.told().unwrap().0, EventReason::NoPrimaryDetected);
+    assert_eq!(early.to_event().unwrap().0, EventReason::NoPrimaryDetected);
     assert!(matches!(
         ask(&group, &PrimarySight::NoPrimary, LONG, at(1005)),
         Wanted::Reassert(_)
     ));
     let unnamed = asked(&groups::orders(), &PrimarySight::NoPrimary);
     assert_eq!(
-        (unnamed.told().unwrap().0, unnamed),
+        (unnamed.to_event().unwrap().0, unnamed),
         (EventReason::NoPrimaryDetected, Wanted::NoPrimaryNamed)
     );
 }
 
-/// Every other sight wants nothing of this. spec: PF-TOP-02
+/// No other observed state triggers a repair. spec: PF-TOP-02
 #[test]
 fn other_sights_want_nothing() {
     let alive = PrimarySight::Alive {

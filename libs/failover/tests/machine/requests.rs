@@ -1,15 +1,15 @@
-//! What an annotation becomes: a run, a refusal, or nothing.
+//! Handling of the request annotation: it starts a run, is rejected, or is ignored.
 
 use bloodraven_failover::Input;
 use bloodraven_types::annotation::{CANCEL, OVERWRITTEN, PLANNED_FAILOVER};
-use bloodraven_types::words::{OnCooldown, OnSyncTimeout};
+use bloodraven_types::enums::{OnCooldown, OnSyncTimeout};
 use bloodraven_types::{
     ConfigDuration, EventReason, Fact, GroupSpec, Outcome, Phase, Reason, Revision, SiteState, WaitReason,
 };
 
 use crate::kit::{FRA, IAD, PDX, World, facts, groups, site};
 
-/// An annotation begins a run with the id that came with it, at revision 1, and goes once it is accepted.
+/// An annotation starts a run with the request's ID at revision 1, and is removed once it is accepted.
 /// spec: PF-REQ-01, PF-REQ-10
 #[test]
 fn an_annotation_begins_a_run() {
@@ -30,7 +30,8 @@ fn an_annotation_begins_a_run() {
     assert!(world.event(EventReason::PlannedFailoverStarted).contains(PDX));
 }
 
-/// The override binds the run, and what the annotation does not say comes from the spec. spec: PF-REQ-03, PF-SET-02
+/// An override in the annotation applies to the run, and the other settings come from the spec.
+/// spec: PF-REQ-03, PF-SET-02
 #[test]
 fn an_override_binds_the_run() {
     let mut world = World::orders();
@@ -40,7 +41,7 @@ fn an_override_binds_the_run() {
     assert_eq!(world.run().settings.drain_timeout, ConfigDuration::seconds(7));
 }
 
-/// A malformed value is refused by Event, counted under the site it asks for and removed; no block is written.
+/// A malformed value is rejected with an Event, counted under the requested site and removed, without recording a run.
 /// spec: PF-REQ-03, PF-REQ-04
 #[test]
 fn a_malformed_value_leaves_no_block() {
@@ -64,9 +65,8 @@ fn a_malformed_value_leaves_no_block() {
     }
 }
 
-/// A timer of the spec that is zero or out of its bounds, as an object may have it that was stored under another schema, refuses
-/// every request that would be bound by it; it is not replaced by its default, and no source is fenced for a wait of nothing.
-/// spec: PF-SET-01
+/// A spec timer that is zero or out of bounds (possible in an object stored under another schema) rejects every request
+/// that would use it, instead of falling back to the default or fencing the source for a zero wait. spec: PF-SET-01
 #[test]
 fn a_timer_out_of_bounds_refuses_the_request() {
     type Change = fn(&mut GroupSpec, ConfigDuration);
@@ -124,7 +124,7 @@ fn a_timer_out_of_bounds_refuses_the_request() {
     assert!(!world.request_stands());
 }
 
-/// A request for the active site is removed with an Event that is no warning; no block is written. spec: PF-REQ-05
+/// A request for the active site is removed with a normal Event, without recording a run. spec: PF-REQ-05
 #[test]
 fn the_active_site_is_skipped() {
     let mut world = World::orders();
@@ -136,7 +136,7 @@ fn the_active_site_is_skipped() {
     assert!(world.counted().is_empty());
 }
 
-/// In every live phase a copy of the run's own request goes without a word. spec: PF-REQ-06
+/// In every active phase, a duplicate of the run's own request is removed silently. spec: PF-REQ-06
 #[test]
 fn a_copy_of_the_own_request_goes_silently() {
     for phase in live_phases() {
@@ -150,7 +150,8 @@ fn a_copy_of_the_own_request_goes_silently() {
     }
 }
 
-/// In every live phase another request is removed with a warning, and the run goes on untouched. spec: PF-REQ-06, PF-REQ-09
+/// In every active phase, a different request is removed with a warning and does not affect the run.
+/// spec: PF-REQ-06, PF-REQ-09
 #[test]
 fn another_request_is_ignored_beside_a_live_run() {
     for phase in live_phases() {
@@ -174,7 +175,8 @@ fn live_phases() -> Vec<Phase> {
     Phase::ALL.iter().filter(live).copied().collect()
 }
 
-/// A run that waits before its validation keeps its annotation, and any other one is still ignored. spec: PF-REQ-10, PF-REQ-06
+/// A run that waits for validation keeps its annotation, and still ignores any other request.
+/// spec: PF-REQ-10, PF-REQ-06
 #[test]
 fn a_wait_before_the_validation_keeps_the_annotation() {
     let mut world = World::orders();
@@ -197,16 +199,16 @@ fn a_wait_before_the_validation_keeps_the_annotation() {
     assert_eq!(world.count(EventReason::PlannedFailoverRejected), 1);
 }
 
-/// Every end without a start removes the annotation that was judged. spec: PF-REQ-10
+/// A run that ends as `NotStarted` removes the annotation that it evaluated. spec: PF-REQ-10
 #[test]
 fn a_run_that_did_not_start_takes_its_annotation_along() {
-    // At once.
+    // Rejected immediately.
     let mut world = World::orders();
     groups::status_of(&mut world.group, PDX).state = SiteState::Unreachable;
     world.annotate("pdx:maxLagWait=30s");
     world.assert_ended(Outcome::NotStarted, Reason::TargetUnhealthy);
     assert!(!world.request_stands());
-    // After a wait before the validation.
+    // Rejected after waiting for validation.
     let mut world = World::orders();
     world.group.status.active_site = None;
     world.annotate(PDX);
@@ -215,10 +217,10 @@ fn a_run_that_did_not_start_takes_its_annotation_along() {
     assert!(!world.request_stands());
 }
 
-/// A value that was written while another one was judged is left for the next pass. spec: PF-REQ-08
+/// A value written while another was being evaluated is left for the next pass. spec: PF-REQ-08
 #[test]
 fn a_value_written_meanwhile_is_left() {
-    // The message is about a value that is gone.
+    // The message refers to a value that has been replaced.
     let mut world = World::orders();
     world.write_request(PDX);
     let stale = world.request();
@@ -226,7 +228,7 @@ fn a_value_written_meanwhile_is_left() {
     world.input(stale).unwrap();
     assert!(world.group.run().is_none());
     assert_eq!(world.group.annotation(PLANNED_FAILOVER), Some("pdx:maxLagWait=30s"));
-    // The end of one request and the next request meet.
+    // A request ends just as the next one arrives.
     for newer in ["fra", "pdx:maxLagWait=30s"] {
         let mut world = World::orders();
         world.group.status.active_site = None;
@@ -236,7 +238,7 @@ fn a_value_written_meanwhile_is_left() {
         assert_eq!(world.phase(), Phase::Failed);
         assert_eq!(world.group.annotation(PLANNED_FAILOVER), Some(newer));
     }
-    // A removal names the value that it removes.
+    // A removal applies only to the value that it names.
     let mut world = World::orders();
     world.write_request(FRA);
     world.input(Input::RemoveRequest { value: PDX.to_owned() }).unwrap();
@@ -245,7 +247,7 @@ fn a_value_written_meanwhile_is_left() {
     assert!(!world.request_stands());
 }
 
-/// A deferred run takes what the annotation says when it resumes: another target, another wait. spec: PF-REQ-07, PF-SET-02
+/// A deferred run resumes with the annotation's current target and settings. spec: PF-REQ-07, PF-SET-02
 #[test]
 fn a_deferred_run_resumes_with_the_annotation_of_then() {
     let mut world = World::at_phase(Phase::Deferred);
@@ -265,7 +267,8 @@ fn a_deferred_run_resumes_with_the_annotation_of_then() {
     assert!(!world.request_stands(), "validation has accepted");
 }
 
-/// Removing the annotation of a deferred run ends it, told or seen. spec: PF-REQ-07
+/// Removing a deferred run's annotation cancels the run, whether a message or a tick detects the removal.
+/// spec: PF-REQ-07
 #[test]
 fn a_deferred_run_is_cancelled_by_removing_its_annotation() {
     for told in [true, false] {
@@ -278,13 +281,13 @@ fn a_deferred_run_is_cancelled_by_removing_its_annotation() {
         }
         world.assert_ended(Outcome::NotStarted, Reason::Canceled);
     }
-    // The message is late: the annotation is there again.
+    // A late cancellation is ignored when the annotation is present again.
     let mut world = World::at_phase(Phase::Deferred);
     world.tell(Fact::Cancelled(bloodraven_types::fact::Cancelled {}));
     assert_eq!(world.phase(), Phase::Deferred);
 }
 
-/// A run that waits in admission ends when the annotation for it names that run, and no other one; the annotation goes with its end.
+/// The cancel annotation ends a run in admission only if it names that run, and is removed afterwards.
 #[test]
 fn a_waiting_run_is_cancelled_by_its_name() {
     for told in [None, Some(facts::granted())] {
@@ -294,7 +297,7 @@ fn a_waiting_run_is_cancelled_by_its_name() {
         assert_eq!(world.phase(), Phase::Admitting, "no user has withdrawn this one");
         let run_id = world.run().run_id.to_string();
         world.set(CANCEL, &run_id);
-        // A grant that was on its way comes too late.
+        // A grant already in flight does not override the cancellation.
         match told {
             Some(granted) => world.tell(granted),
             None => world.tick(),
@@ -304,7 +307,7 @@ fn a_waiting_run_is_cancelled_by_its_name() {
         world.tick();
         assert_eq!(world.group.annotation(CANCEL), None);
     }
-    // One that has begun goes on.
+    // A run that has started fencing continues.
     let mut world = World::at_phase(Phase::Fencing);
     let run_id = world.run().run_id.to_string();
     world.set(CANCEL, &run_id);
@@ -312,8 +315,8 @@ fn a_waiting_run_is_cancelled_by_its_name() {
     assert_eq!(world.phase(), Phase::Fencing);
 }
 
-/// A run that waits for its validation ends when an administrator removes its annotation, and goes on when the status writer has removed another
-/// request in its place. spec: PF-REQ-06, PF-REQ-10
+/// A run that waits for validation is canceled when an administrator removes its annotation, but not when the status
+/// writer removes a request that overwrote it. spec: PF-REQ-06, PF-REQ-10
 #[test]
 fn a_run_that_keeps_its_annotation_is_cancelled_by_its_removal() {
     let waiting = || {
@@ -344,7 +347,7 @@ fn a_run_that_keeps_its_annotation_is_cancelled_by_its_removal() {
     }
 }
 
-/// A malformed value that a deferred run finds when it resumes ends it, and goes with it. spec: PF-REQ-07, PF-REQ-10
+/// A deferred run that finds a malformed value when it resumes ends and removes the value. spec: PF-REQ-07, PF-REQ-10
 #[test]
 fn a_malformed_value_ends_a_deferred_run() {
     let mut world = World::at_phase(Phase::Deferred);
@@ -355,7 +358,7 @@ fn a_malformed_value_ends_a_deferred_run() {
     assert_eq!(world.count(EventReason::PlannedFailoverRejected), 1);
 }
 
-/// A new annotation replaces an ended block, and nothing else does. spec: PF-REQ-09
+/// Only a new request replaces a finished run's status. spec: PF-REQ-09
 #[test]
 fn a_new_request_replaces_an_ended_block() {
     for phase in [Phase::Succeeded, Phase::Failed] {
@@ -372,7 +375,7 @@ fn a_new_request_replaces_an_ended_block() {
     }
 }
 
-/// The compare-and-set of a request is judged at once, and again after a wait or a deferral. spec: X-CAS-01
+/// A request's `expect` precondition is checked immediately, and again after a deferral. spec: X-CAS-01
 #[test]
 fn an_unexpected_active_site_refuses_the_request() {
     let mut world = World::orders();

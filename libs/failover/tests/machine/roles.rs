@@ -1,8 +1,8 @@
-//! Publication: which role each site's pods carry.
+//! Publication: the role label of each site's pods.
 
 use std::time::Duration;
 
-use bloodraven_failover::roles::{PublishedRole, published_primary, published_roles, read_only_nodes};
+use bloodraven_failover::status::roles::{PublishedRole, published_primary, published_roles, read_only_nodes};
 use bloodraven_types::Phase;
 use bloodraven_types::fact::PromotionReach::MayBeWritable;
 use bloodraven_types::{Reason, SiteName, SiteRole, SiteState};
@@ -24,8 +24,8 @@ fn roles(iad: PublishedRole, pdx: PublishedRole) -> Vec<(String, PublishedRole)>
         .collect()
 }
 
-/// The source is shed from its fence's intent on; the target leads only once its promotion is recorded.
-/// spec: PF-FEN-02, PF-PUB-01
+/// The source is labeled fenced from the fence intent on, and the target becomes primary only once its promotion is
+/// recorded. spec: PF-FEN-02, PF-PUB-01
 #[test]
 fn the_source_is_shed_at_once_and_the_target_leads_once_it_is_recorded() {
     for phase in [Phase::Admitting, Phase::Deferred, Phase::Failed] {
@@ -52,8 +52,8 @@ fn the_source_is_shed_at_once_and_the_target_leads_once_it_is_recorded() {
     assert_eq!(of(&World::at_phase(Phase::Publishing)), roles(Replica, Primary));
 }
 
-/// After a rollback the source leads again, whether or not it was looked at since; a second writer leaves that to the
-/// observation. spec: PF-RBK-07
+/// After a rollback the source is primary again even before it is probed, unless a second writer is observed.
+/// spec: PF-RBK-07
 #[test]
 fn a_rollback_gives_the_role_back() {
     let mut world = World::at_phase(Phase::RollingBack);
@@ -64,8 +64,8 @@ fn a_rollback_gives_the_role_back() {
     assert!(of(&world).is_empty());
 }
 
-/// An observation from before the end of a run does not take the role from the target again, however late the next one
-/// comes; one from after it counts, whatever it says. spec: PF-PUB-01
+/// An observation from before a run ended never takes the role from the target, however late the next one comes; a
+/// newer observation always counts. spec: PF-PUB-01
 #[test]
 fn an_older_observation_takes_no_role_back() {
     let mut world = World::at_phase(Phase::Succeeded);
@@ -90,7 +90,7 @@ fn an_older_observation_takes_no_role_back() {
     assert!(of(&world).is_empty());
 }
 
-/// After the end, and without a run, the roles follow the active site.
+/// After a run, or without one, the roles follow the active site.
 #[test]
 fn at_rest_the_roles_follow_the_active_site() {
     let mut world = World::at_phase(Phase::Succeeded);
@@ -99,7 +99,7 @@ fn at_rest_the_roles_follow_the_active_site() {
     assert_eq!(of(&World::orders()), roles(Primary, Replica));
 }
 
-/// Where no primary is known and no run moves the role, the labels are left as they are.
+/// With no known primary and no run in progress, the labels are left unchanged.
 #[test]
 fn without_a_primary_nothing_is_said() {
     let mut world = World::orders();
@@ -111,8 +111,8 @@ fn without_a_primary_nothing_is_said() {
     assert!(of(&world).is_empty());
 }
 
-/// Applications are kept from the nodes of every site with a selector but the primary's, never from a reader's, and from none while the
-/// role is moving.
+/// Nodes are tainted read-only at every site with a selector except the primary's and the readers', and no taint
+/// changes while the role is moving.
 #[test]
 fn the_nodes_of_other_sites_are_read_only() {
     let selecting = |phase: Phase| {
@@ -135,7 +135,7 @@ fn the_nodes_of_other_sites_are_read_only() {
     assert!(read_only_nodes(&without.group).unwrap().is_empty());
 }
 
-/// There is never more than one primary, and it is a site of the spec.
+/// At most one site is published as primary in any phase.
 #[test]
 fn there_is_at_most_one_primary() {
     for phase in Phase::ALL.iter().copied() {

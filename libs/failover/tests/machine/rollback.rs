@@ -1,4 +1,4 @@
-//! The way back.
+//! Rolling back a planned failover.
 
 use bloodraven_types::fact::PromotionReach::NothingWritten;
 use bloodraven_types::fact::{Fact, UnfenceFailed, UnfenceObstacle};
@@ -7,14 +7,14 @@ use bloodraven_types::{Command, EventReason, Outcome, Phase, Reason, Warning};
 use crate::kit::{FRA, IAD, PDX, World, at, facts, server, site};
 use crate::pairs;
 
-/// A run that goes back after its promotion's intent.
+/// A run that rolls back after its promotion intent.
 fn from_promoting() -> World {
     let mut world = World::at_phase(Phase::Promoting);
     world.tell(facts::promotion_failed(Reason::PeerUnreadable, NothingWritten));
     world
 }
 
-/// The reason is on the record before anything is asked for, and the way back has thirty seconds from there.
+/// The rollback's reason is recorded before any command, and the rollback has 30 seconds from then.
 /// spec: PF-RBK-01, PF-DUR-01
 #[test]
 fn the_intent_comes_first() {
@@ -33,8 +33,8 @@ fn the_intent_comes_first() {
     assert!(EventReason::PlannedFailoverRollbackStarted.is_warning());
 }
 
-/// Whatever is lost or fails before anything was written to the target turns the run back with its reason, and what becomes of MySQL is not
-/// the cache's affair. The target is brought back first where a promotion was intended; a lost source is looked at once.
+/// Any MySQL failure before a write to the target rolls the run back with its reason and is not attributed to the
+/// cache. The target is restored first if a promotion was intended, and a lost source is probed only once.
 /// spec: PF-LOS-01, PF-LOS-02, PF-LAG-01, PF-PRO-03, PF-PRO-04, PF-PRO-05, PF-PRO-07, PF-PRO-10
 #[test]
 fn a_failure_turns_the_run_back_with_its_reason() {
@@ -68,7 +68,7 @@ fn a_failure_turns_the_run_back_with_its_reason() {
     }
 }
 
-/// A confirmed unfence ends rolled back with the reason of the turn. spec: PF-RBK-07, PF-RBK-03
+/// A confirmed unfence ends the run as `RolledBack`, with the rollback's reason. spec: PF-RBK-07, PF-RBK-03
 #[test]
 fn a_writable_source_ends_rolled_back() {
     for already_writable in [false, true] {
@@ -81,7 +81,7 @@ fn a_writable_source_ends_rolled_back() {
     }
 }
 
-/// After a promotion's intent the target is brought back first, and its state is on the record before the source is opened.
+/// After a promotion intent, the target is restored and its state recorded before the source is unfenced.
 /// spec: PF-RBK-02, PF-RBK-07
 #[test]
 fn the_target_comes_before_the_source() {
@@ -99,9 +99,9 @@ fn the_target_comes_before_the_source() {
     assert_eq!(world.group, before, "the first word on the target stays");
 }
 
-/// A target that was not brought back whole is a warning of the end. That it may still read `super_read_only=OFF` is one only beside a
-/// source that others have opened: a source is never opened by us beside such a target, and a dead one takes no writes.
-/// spec: PF-RBK-03, PF-OBS-02
+/// An incompletely restored target produces a warning. The `super_read_only=OFF` warning appears only if someone else
+/// made the source writable, because Bloodraven never unfences beside such a target and a dead target accepts no
+/// writes. spec: PF-RBK-03, PF-OBS-02
 #[test]
 fn a_target_that_is_not_whole_is_a_warning() {
     use Warning::{TargetReplicationNotRestored, TargetSuperReadOnlyNotRestored};
@@ -128,7 +128,8 @@ fn a_target_that_is_not_whole_is_a_warning() {
     }
 }
 
-/// A writable source that is another server is a warning, and the target is left for a reclone. spec: PF-RBK-08
+/// A writable source that has been replaced by another server produces a warning, and the target is left for a reclone.
+/// spec: PF-RBK-08
 #[test]
 fn a_replaced_source_is_a_warning() {
     let mut world = World::at_phase(Phase::RollingBack);
@@ -140,7 +141,7 @@ fn a_replaced_source_is_a_warning() {
     );
 }
 
-/// Each obstacle on the way back has its own outcome. spec: PF-RBK-02, PF-RBK-04, PF-RBK-05, PF-RBK-06, PF-LOS-01
+/// Each rollback obstacle leads to its own outcome. spec: PF-RBK-02, PF-RBK-04, PF-RBK-05, PF-RBK-06, PF-LOS-01
 #[test]
 fn each_obstacle_has_its_outcome() {
     use Outcome::{ManualRecoveryRequired, PromotedUnconfirmed, SourceLeftFenced};
@@ -168,7 +169,7 @@ fn each_obstacle_has_its_outcome() {
     }
 }
 
-/// A source that is another server by now is a warning, also when it stays read-only. spec: PF-RBK-08, PF-OBS-02
+/// A replaced source produces a warning even if it stays read-only. spec: PF-RBK-08, PF-OBS-02
 #[test]
 fn a_replaced_source_that_stays_fenced_is_a_warning() {
     for (found, warnings) in [
@@ -187,7 +188,7 @@ fn a_replaced_source_that_stays_fenced_is_a_warning() {
     }
 }
 
-/// A source left fenced beside a target without a running channel says so. spec: PF-RBK-02, PF-OBS-02
+/// A run that leaves the source fenced also warns if the target is not replicating. spec: PF-RBK-02, PF-OBS-02
 #[test]
 fn a_target_without_a_channel_is_said_so() {
     let mut world = World::at_phase(Phase::RollingBack);
@@ -203,7 +204,7 @@ fn a_target_without_a_channel_is_said_so() {
     assert_eq!(world.warnings(), [Warning::TargetReplicationNotRestored]);
 }
 
-/// A fence that is not the run's to clear ends with the advice for people. spec: PF-RBK-06
+/// A run that may not lift the fence ends with recovery instructions. spec: PF-RBK-06
 #[test]
 fn an_unattributable_fence_comes_with_advice() {
     let mut world = World::at_phase(Phase::RollingBack);
@@ -214,7 +215,7 @@ fn an_unattributable_fence_comes_with_advice() {
     assert!(world.event(EventReason::PlannedFailoverFailed).contains(advice));
 }
 
-/// Two writable sites after a promotion's intent are held, and the hold names both. spec: PF-RBK-04, PF-HLD-01
+/// Two writable sites after a promotion intent cause a hold that names both. spec: PF-RBK-04, PF-HLD-01
 #[test]
 fn two_writable_sites_are_held() {
     let mut world = from_promoting();
@@ -237,8 +238,8 @@ fn two_writable_sites_are_held() {
     );
 }
 
-/// Without an answer the source is left fenced when the thirty seconds and a moment are over; with a promotion's intent and a
-/// target that was not looked at, the promotion is unconfirmed. spec: PF-RBK-01, PF-RBK-02
+/// A rollback that gets no response within 30 seconds plus a grace period leaves the source fenced, or the promotion
+/// unconfirmed if it was intended and the target was not checked. spec: PF-RBK-01, PF-RBK-02
 #[test]
 fn silence_ends_the_way_back() {
     let mut world = World::at_phase(Phase::RollingBack);
@@ -257,7 +258,7 @@ fn silence_ends_the_way_back() {
     world.assert_ended(Outcome::SourceLeftFenced, Reason::PeerUnreadable);
 }
 
-/// A lost source is left fenced, unless it answers writable after all. spec: PF-LOS-01
+/// A lost source is left fenced, unless it turns out to be writable. spec: PF-LOS-01
 #[test]
 fn a_lost_source_is_left_fenced_unless_it_answers_writable() {
     let mut world = World::at_phase(Phase::Draining);
@@ -269,7 +270,7 @@ fn a_lost_source_is_left_fenced_unless_it_answers_writable() {
     back.assert_ended(Outcome::RolledBack, Reason::SourceLost);
 }
 
-/// Every way back that ends releases the claim, and says why. spec: PF-CLM-01
+/// A completed rollback releases the claim and reports why. spec: PF-CLM-01
 #[test]
 fn every_end_releases_the_claim() {
     let mut world = World::at_phase(Phase::RollingBack);

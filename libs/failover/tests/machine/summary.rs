@@ -1,13 +1,13 @@
-//! `Ready` and `Degraded`: what the status says in summary of its sites, and when it is written.
+//! The `Ready` and `Degraded` conditions: how they summarize the sites, and when they are written.
 
-use bloodraven_failover::summary::due;
+use bloodraven_failover::status::summary::due;
+use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::{Condition, SpecProblem};
-use bloodraven_types::words::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::{Group, Phase, SiteState, WaitReason};
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, site};
 
-/// `iad` leads and all others follow it, as the topology manager tells it.
+/// A group in which the topology manager reports that all sites replicate from `iad`.
 fn observed() -> Group {
     let mut group = groups::orders();
     for name in [PDX, FRA, AMS] {
@@ -20,7 +20,7 @@ fn condition(group: &Group, kind: &str) -> Condition {
     group.condition(kind).unwrap().clone()
 }
 
-/// The two conditions of a group, short: status and reason of each.
+/// The status and reason of `Ready` and `Degraded`.
 fn told(group: &Group, seconds: i64) -> [(String, String); 2] {
     let status = due(group, at(seconds)).unwrap();
     let group = Group {
@@ -33,8 +33,8 @@ fn told(group: &Group, seconds: i64) -> [(String, String); 2] {
     })
 }
 
-/// What `kubectl wait --for=condition=Ready` waits for: one writer and every follower that a failover may need. Each thing that is amiss
-/// has its reason, the worst first; readers do not count here.
+/// `Ready`, which `kubectl wait` uses, requires one writer and every replica that a failover may need, but not the
+/// readers; each problem has its own reason.
 #[test]
 fn each_trouble_has_its_reason() {
     type Change = fn(&mut Group);
@@ -121,8 +121,8 @@ fn each_trouble_has_its_reason() {
     }
 }
 
-/// A group at rest is written to once: a look that finds the same changes nothing, and the time is that of the last change. Nothing is said before
-/// the first look.
+/// Conditions are written only when they change, keep the time of the last transition, and are not set before the first
+/// probe.
 #[test]
 fn a_group_at_rest_is_written_to_once() {
     let mut group = observed();
@@ -147,8 +147,8 @@ fn a_group_at_rest_is_written_to_once() {
     assert_eq!(due(&unobserved, at(5)), None);
 }
 
-/// A run carries the summary along in its own writes: not ready from the fence on, without one more write on its way, and ready again
-/// once the new primary was seen and is followed.
+/// A run updates the conditions within its own writes: `Ready` is false from the fence until the new primary is
+/// observed and the replicas follow it.
 #[test]
 fn a_run_carries_the_summary() {
     let mut world = World::orders();
@@ -186,7 +186,7 @@ fn a_run_carries_the_summary() {
     assert_eq!(condition(&world.group, "Ready").status, "True");
 }
 
-/// An invalid spec is told by `Ready` and by the request that waits for its mending, and nothing is fenced on it. spec: PF-SET-01
+/// An invalid spec is reported in `Ready` and makes a request wait, without fencing, until it is fixed. spec: PF-SET-01
 #[test]
 fn an_invalid_spec_is_told_and_fences_nothing() {
     let problem = SpecProblem {

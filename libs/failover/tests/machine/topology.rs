@@ -1,15 +1,15 @@
-//! What the probes of all sites say together.
+//! The topology derived from the probes of all sites.
 
-use bloodraven_failover::roles::readable;
-use bloodraven_failover::topology::{Convergence, active_site, convergence, serves_reads};
+use bloodraven_failover::health::topology::{Convergence, active_site, convergence, serves_reads};
+use bloodraven_failover::status::roles::readable;
+use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::words::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::{Phase, SiteState};
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, groups, gtids, server, site};
 
-/// The active site is the unique writable candidate: a second writable site of any role, or a writable site of another role,
-/// leaves it empty.
+/// The active site is the unique writable candidate: a second writable site of any role, or a writable site of another
+/// role, leaves it empty.
 #[test]
 fn the_active_site_is_the_unique_writable_candidate() {
     let mut group = groups::orders();
@@ -27,8 +27,8 @@ fn the_active_site_is_the_unique_writable_candidate() {
     assert_eq!(active(&group), None);
 }
 
-/// A follower that holds what the primary does not is blocked, one that follows is done, any other is re-pointed.
-/// spec: PF-TOP-04
+/// A replica with transactions that the primary lacks is blocked, one that replicates from the primary is converged,
+/// and any other is repointed. spec: PF-TOP-04
 #[test]
 fn a_follower_converges_on_the_primary() {
     let set = |text: String| text.parse().unwrap();
@@ -49,9 +49,8 @@ fn a_follower_converges_on_the_primary() {
     }
 }
 
-/// Readers are sent to a read-only site that follows the primary with both threads and is near enough; each single thing that is
-/// amiss or unknown keeps them away. The limit is the readers' own, or else the one of alerts, and zero wants no lag at all.
-/// spec: PF-TOP-05
+/// A site serves reads only if it is known to be read-only, replicating from the primary and within the lag limit. The
+/// limit is the readers' own, or else the alerting limit, and zero allows no lag. spec: PF-TOP-05
 #[test]
 fn readers_are_sent_to_close_followers() {
     let mut spec = groups::orders().spec;
@@ -100,7 +99,7 @@ fn readers_are_sent_to_close_followers() {
     }
 }
 
-/// The label goes with the role: no primary and no fenced site is read from whatever was seen of it, and none is before the first look.
+/// Only replicas are labeled readable: never a primary or a fenced site, and no site before the first probe.
 /// spec: PF-TOP-05
 #[test]
 fn only_replicas_are_read_from() {

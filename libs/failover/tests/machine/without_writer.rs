@@ -1,14 +1,14 @@
-//! A group in which no site takes writes although the primary answers: when that is told as a loss, and when it is not.
+//! When a group with a responding primary but no writable site is reported as a lost primary.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_failover::detection::{LastPrimary, Look, PrimarySight, SiteDetector};
-use bloodraven_failover::without_writer::{WithoutWriter, debounce, loss};
+use bloodraven_failover::health::detection::{LastPrimary, Look, PrimarySight, SiteDetector};
+use bloodraven_failover::health::without_writer::{WithoutWriter, debounce, loss};
 use bloodraven_types::emergency::{LeaseSight, PrimaryLost};
+use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::fact::UnfenceObstacle;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::words::EmergencyCause;
 use bloodraven_types::{Group, Phase, SiteName};
 
 use crate::kit::{IAD, PDX, World, at, groups, server, servers, site};
@@ -16,7 +16,7 @@ use crate::kit::{IAD, PDX, World, at, groups, server, servers, site};
 const SECOND: Duration = Duration::from_secs(1);
 const LONG: Duration = Duration::from_secs(60);
 
-/// Every site as it was last seen: read-only, but for those that are silent.
+/// Detectors that last saw every site read-only, except the unreachable ones in `silent`.
 fn looks(group: &Group, silent: &[&str]) -> BTreeMap<SiteName, SiteDetector> {
     let detector = |spec: &bloodraven_types::group::SiteSpec| {
         let mut detector = SiteDetector::new(spec);
@@ -47,8 +47,9 @@ fn told(group: &Group, silent: &[&str], lease: LeaseSight, lasting: Duration) ->
     )
 }
 
-/// After the debounce and the re-assert's time the loss is told, with the site that had the role; a silent site that could not take over
-/// changes nothing. Not while a server renews the lease, which may take writes unseen, and not without one. spec: X-NOW-01
+/// After the debounce and the re-assert's window, the former primary is reported lost, even if other sites are
+/// unreachable. It is not reported while a server renews the lease and so may be accepting writes unseen, or if there
+/// is no lease. spec: X-NOW-01
 #[test]
 fn a_group_without_a_writer_is_told_as_a_loss() {
     let group = groups::orders();
@@ -70,7 +71,7 @@ fn a_group_without_a_writer_is_told_as_a_loss() {
     );
 }
 
-/// A primary that died and was taken out of the group is no reason to leave the others without a writer. spec: X-NOW-01
+/// A dead primary that was removed from the spec does not prolong the write outage. spec: X-NOW-01
 #[test]
 fn a_primary_that_left_the_group_is_not_waited_for() {
     let mut group = groups::orders();
@@ -84,7 +85,8 @@ fn a_primary_that_left_the_group_is_not_waited_for() {
     );
 }
 
-/// A fence that a run could not attribute is an administrator's to lift: no emergency goes around it. spec: PF-RBK-06, X-NOW-01
+/// No emergency failover bypasses a fence that a run could not attribute; only an administrator lifts it.
+/// spec: PF-RBK-06, X-NOW-01
 #[test]
 fn an_unattributable_fence_is_respected() {
     let world = World::left_fenced(UnfenceObstacle::FenceNotAttributable);
@@ -93,8 +95,8 @@ fn an_unattributable_fence_is_respected() {
     assert!(told(&own.group, &[], LeaseSight::Released, LONG).is_some());
 }
 
-/// The time counts from the last sight of a writer, through whatever is not known in between, and anew while another program owns the sites; the
-/// claim of a re-assert that fails again and again does not hold it up. spec: X-NOW-01
+/// The outage timer runs from the last sighting of a writer, through undecided polls, and restarts while another actor
+/// holds the claim, but not for the claim of a repeatedly failing re-assert. spec: X-NOW-01
 #[test]
 fn the_time_counts_from_the_last_writer() {
     let mut group = groups::orders();

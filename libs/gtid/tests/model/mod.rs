@@ -1,5 +1,5 @@
-//! A naive model of GTID sets, and random sets as a careless writer would spell them. Shared by the property tests
-//! and by the comparison with a real server.
+//! A naive model of GTID sets, and random sets in non-canonical spellings. Shared by the property tests and the
+//! comparison with a real server.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ pub(crate) struct Spelled {
 }
 
 impl Spelled {
-    /// What the parser makes of the text.
+    /// Parses the text.
     pub(crate) fn parsed(&self) -> GtidSet {
         match self.text.parse() {
             Ok(set) => set,
@@ -52,8 +52,7 @@ pub(crate) fn model_of(set: &GtidSet) -> Model {
         .collect()
 }
 
-/// A random set, empty at times: members in any order and number, a UUID and a tag more than once, blanks,
-/// upper case, leading zeros.
+/// A random, possibly empty set: unordered members, repeated UUIDs and tags, whitespace, upper case, leading zeros.
 pub(crate) fn spelled() -> impl Strategy<Value = Spelled> {
     (vec(member(), 0..6), blank(), select(vec!["", ",", " ,\n"])).prop_map(|(members, blank, last)| {
         let separator = format!("{blank},{blank}");
@@ -96,7 +95,7 @@ fn member() -> impl Strategy<Value = (Model, String)> {
     )
 }
 
-/// Adds the intervals of one source to both sides of a member.
+/// Adds the intervals of one source to a member's model and text.
 fn append(
     (model, text): &mut (Model, String),
     (uuid, tag): (Uuid, Option<Tag>),

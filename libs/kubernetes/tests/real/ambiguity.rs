@@ -1,4 +1,4 @@
-//! What the store says when the API server does not answer.
+//! The store's errors when the API server does not respond.
 
 use std::time::{Duration, Instant};
 
@@ -18,8 +18,9 @@ fn status(group: &Group) -> GroupStatus {
     status
 }
 
-/// A write to a server that has stopped answering is ambiguous within its timeout and is sent once: after the server
-/// goes on, one commit at most has moved the version. spec: PF-DUR-02; report: B60
+/// A write to an unresponsive server is reported as ambiguous within its timeout, and commits at most once after the
+/// server resumes.
+/// spec: PF-DUR-02; report: B60
 #[tokio::test]
 async fn a_silent_server_makes_a_write_ambiguous() {
     let cluster = Cluster::up("silent").await;
@@ -33,7 +34,7 @@ async fn a_silent_server_makes_a_write_ambiguous() {
     assert!(started.elapsed() < Duration::from_secs(8), "{:?}", started.elapsed());
     cluster.lab.resume(&ProcessName::KubeApiserver).await.unwrap();
 
-    // The request was in the server's socket when it stopped, so it may commit late: that is what ambiguous means.
+    // The request was in the server's socket when it paused, so it may commit late. That is why it is ambiguous.
     let now = until(&store, &key, |_| true).await;
     if now.resource_version == group.resource_version {
         let again = store.write_status(&now, &status(&now)).await;
@@ -45,7 +46,7 @@ async fn a_silent_server_makes_a_write_ambiguous() {
     assert_eq!(store.get(&key).await.unwrap(), committed);
 }
 
-/// A server that is gone makes reads and writes ambiguous at once, and the same store goes on when it is back.
+/// Reads and writes to a dead server are immediately ambiguous, and the same store works again once the server is back.
 /// spec: PF-DUR-02
 #[tokio::test]
 async fn a_server_that_is_gone_is_ambiguous_and_comes_back() {

@@ -1,4 +1,4 @@
-//! An API server with our manifests, and what tests do to it as an administrator would.
+//! An API server with the repository's manifests, and administrator actions on it.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,7 +12,7 @@ use bloodraven_types::{Group, GroupKey};
 use kube::Client;
 use serde_json::Value;
 
-/// The short timeouts of tests: a paused server must not hold them up.
+/// Short timeouts, so that a paused server does not stall the tests.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -35,7 +35,7 @@ impl Cluster {
         }
     }
 
-    /// A client with the rights of `admin` or of a ServiceAccount.
+    /// A client with the permissions of `admin` or of a ServiceAccount.
     pub(crate) async fn client(&self, identity: &str) -> Client {
         let options = ConnectOptions {
             kubeconfig: Some(self.lab.kubeconfig(identity).unwrap()),
@@ -44,7 +44,7 @@ impl Cluster {
         connect(&options).await.unwrap()
     }
 
-    /// A store with the rights of `admin` or of a ServiceAccount.
+    /// A store with the permissions of `admin` or of a ServiceAccount.
     pub(crate) async fn store(&self, identity: &str) -> KubernetesStore {
         let options = StoreOptions {
             read_timeout: READ_TIMEOUT,
@@ -54,7 +54,7 @@ impl Cluster {
         KubernetesStore::new(self.client(identity).await, SystemClock::new(), options)
     }
 
-    /// Runs the real kubectl as `admin`; standard output, or standard error when it fails.
+    /// Runs the real kubectl as `admin`. Returns standard output, or standard error on failure.
     pub(crate) fn kubectl(&self, arguments: &[&str], input: Option<&str>) -> Result<String, String> {
         let mut command = Command::new(kubectl().unwrap());
         command.arg("--kubeconfig").arg(self.lab.kubeconfig("admin").unwrap());
@@ -73,13 +73,13 @@ impl Cluster {
         }
     }
 
-    /// Makes the example group and gives its key.
+    /// Creates the example group and returns its key.
     pub(crate) fn create_example(&self) -> GroupKey {
         self.kubectl(&["create"], Some(EXAMPLE)).unwrap();
         GroupKey::new("default", "orders")
     }
 
-    /// Deletes what a case has made, so that the next one can use the same server: starting one takes longer than most cases.
+    /// Deletes a case's objects so that the next case can reuse the server, whose startup takes longer than most cases.
     pub(crate) fn clear(&self) {
         let all = ["delete", "mfg,pods,dnsendpoints,nodes", "--all", "--force"];
         self.kubectl(&all, None).unwrap();
@@ -102,7 +102,7 @@ impl Cluster {
     }
 }
 
-/// Reads a group until `wanted` holds of it.
+/// Polls a group until `wanted` returns true.
 pub(crate) async fn until(store: &KubernetesStore, key: &GroupKey, wanted: impl Fn(&Group) -> bool) -> Group {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(20);
     loop {

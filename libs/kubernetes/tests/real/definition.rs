@@ -1,4 +1,4 @@
-//! The definition on a real API server.
+//! The CRD on a real API server.
 
 use bloodraven_crd::StatusBlock;
 use bloodraven_ports::{AnnotationChanges, GroupStore};
@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, EXAMPLE};
 
 const SUCCEEDED: &str = include_str!("../../../crd/tests/golden/status-succeeded.yaml");
 
-/// A real server takes the definition, shows its columns and refuses what the schema forbids, without CEL.
+/// A real server accepts the CRD, shows its columns and rejects schema violations, without CEL.
 /// spec: PF-SET-01
 #[tokio::test]
 async fn the_definition_is_served_and_binds() {
@@ -52,8 +52,9 @@ async fn the_definition_is_served_and_binds() {
     }
 }
 
-/// A block of an older operator neither hides its group nor blocks writes beside it, is kept by them, and gives way only
-/// to a write that has left it out on purpose. spec: PF-DUR-10
+/// An older operator's block neither hides its group nor blocks other writes, survives them, and is replaced only by a
+/// write that drops it explicitly.
+/// spec: PF-DUR-10
 #[tokio::test]
 async fn an_older_block_stays_until_it_is_ended() {
     let cluster = Cluster::up("legacy").await;
@@ -76,7 +77,7 @@ async fn an_older_block_stays_until_it_is_ended() {
     let ours: StatusBlock = serde_saphyr::from_str(SUCCEEDED).unwrap();
     status.planned_failover = ours.0.planned_failover;
     let refusal = store.write_status(&group, &status).await.unwrap_err().to_string();
-    assert!(refusal.contains("must be ended"), "{refusal}");
+    assert!(refusal.contains("must be finished"), "{refusal}");
     status.legacy_run = None;
     let group = store.write_status(&group, &status).await.unwrap();
     assert!(group.run().is_some() && group.status.legacy_run.is_none());

@@ -8,7 +8,7 @@ use bloodraven_types::EventReason;
 
 use crate::cluster::Cluster;
 
-/// Events stand on the group as kubectl shows it; the same one again within a minute is counted, not repeated.
+/// kubectl shows Events on the group, and a duplicate within a minute increments the count instead of adding an Event.
 /// spec: PF-DUR-13
 #[tokio::test]
 async fn events_are_shown_and_counted() {
@@ -29,7 +29,7 @@ async fn events_are_shown_and_counted() {
         .as_array()
         .unwrap()
         .iter()
-        // An API server that starts slowly has Events of its own, about its Service.
+        // A slowly starting API server emits its own Events about its Service.
         .filter(|event| event["regarding"]["name"] == "orders")
         .map(|event| {
             assert_eq!(event["regarding"]["uid"], group.uid.as_str());
@@ -51,7 +51,8 @@ async fn events_are_shown_and_counted() {
     assert!(description.contains("PlannedFailoverRejected"), "{description}");
 }
 
-/// A server that takes no Events holds no program up: a thousand are taken or dropped at once. spec: PF-DUR-13
+/// An unresponsive API server does not block emitting: a thousand Events are queued or dropped immediately.
+/// spec: PF-DUR-13
 #[tokio::test]
 async fn a_stuck_server_holds_no_program_up() {
     let cluster = Cluster::up("stuck-events").await;

@@ -1,4 +1,4 @@
-//! Deployment holds on a real API server: listed with the rights of who lists them, and ended only as they were watched.
+//! Deployment holds on a real API server, with each component's own permissions.
 
 use std::time::Duration;
 
@@ -14,8 +14,9 @@ use kube::api::PostParams;
 
 use crate::cluster::Cluster;
 
-/// The status writer lists the holds of its very object; admission ends one only in the version that it has watched, so a
-/// renewal on its way wins; and the watch tells of each. spec: PF-ADM-07, PF-TOP-07, PF-CLM-08; report: B42
+/// The status writer lists only the holds of the current object, admission deletes a hold only at the version that it
+/// watched, so a concurrent renewal wins, and the watch reports the deletion.
+/// spec: PF-ADM-07, PF-TOP-07, PF-CLM-08; report: B42
 #[tokio::test]
 async fn a_hold_is_ended_only_as_it_was_watched() {
     let cluster = Cluster::up("holds").await;

@@ -1,10 +1,10 @@
-//! The Lease by which replicas choose who acts, on a real API server and with the rights of a binary.
+//! The leader election Lease on a real API server, with a controller's own permissions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bloodraven_kubernetes::{KubernetesLeaders, led};
+use bloodraven_kubernetes::{KubernetesLeaders, leader_only_client};
 use bloodraven_ports::{LeaderError, LeaderStore, Leadership};
 use bloodraven_service::SystemClock;
 use bloodraven_types::{LeaderContent, LeaseDuration, ReplicaIdentity};
@@ -38,8 +38,9 @@ async fn leaders(cluster: &Cluster, identity: &str) -> KubernetesLeaders {
     )
 }
 
-/// What is written reads back as itself; only one of two writes over a version is accepted, also when the Lease is made, was deleted
-/// or made anew; changes are told of; and who has no right to it learns nothing. report: B43
+/// Only one of two writes to the same version succeeds, even when the Lease is created, deleted or recreated; writes
+/// read back unchanged, changes are reported, and a client without permission cannot read the Lease.
+/// report: B43
 #[tokio::test]
 async fn one_write_over_a_version_is_accepted() {
     let cluster = Cluster::up("leaders").await;
@@ -78,13 +79,13 @@ async fn one_write_over_a_version_is_accepted() {
     assert!(matches!(stranger.read_leader().await, Err(LeaderError::Failed { .. })));
 }
 
-/// A process that leads no more reads on, and its writes are not sent. report: B42
+/// A process that has lost leadership can still read, but its writes are not sent. report: B42
 #[tokio::test]
 async fn who_leads_no_more_writes_nothing() {
     let cluster = Cluster::up("led").await;
     let leads = Arc::new(AtomicBool::new(true));
     let asked = Arc::clone(&leads);
-    let client = led(
+    let client = leader_only_client(
         &cluster.client("admin").await,
         Leadership::new(move || asked.load(Ordering::Acquire)),
     );

@@ -42,8 +42,8 @@ fn labels(cluster: &Cluster) -> BTreeMap<String, (Option<String>, Value)> {
     items.unwrap().iter().map(labelled).collect()
 }
 
-/// Roles are set on the pods of each site and only where they differ, with the publisher's own rights; pods of other
-/// programs and groups, and other labels, stay as they are.
+/// With its own permissions, the publisher sets role labels only where they differ, and leaves other labels and the
+/// pods of other applications and groups untouched.
 async fn only_differing_labels_are_changed(cluster: &Cluster) {
     let selector = "role: DisasterRecovery\n      podSelector: {tier: archive}";
     let example = EXAMPLE.replace("role: DisasterRecovery", selector);
@@ -92,18 +92,18 @@ async fn only_differing_labels_are_changed(cluster: &Cluster) {
     for untouched in ["pdx-0", "ord-0", "cache-0", "other-0"] {
         assert_eq!(second[untouched], first[untouched]);
     }
-    // What can be set is set, and what cannot is told.
+    // A partial failure still sets the other labels and reports the problem.
     let partly = roles(&[("sjc", PodRole::Primary), ("pdx", PodRole::Primary)]);
     let problem = publication.set_labels(&group, &partly).await.unwrap_err().to_string();
-    assert!(problem.contains("sjc is no site"), "{problem}");
+    assert!(problem.contains("sjc is not a site"), "{problem}");
     let third = labels(cluster);
     assert_eq!(role(&third, "pdx-0").as_deref(), Some("primary"));
     let metadata = cluster.json(&["get", "pod", "iad-0"]);
     assert_eq!(metadata["metadata"]["labels"]["shipstream.io/failover-group"], "orders");
 }
 
-/// The record is made, is left alone while it is right, follows the primary, and is repaired after a change by hand;
-/// it belongs to the group and to our field manager.
+/// The record is created, left alone while correct, follows the primary and is repaired after a manual change; the
+/// group owns it and `bloodraven` is its field manager.
 async fn the_dns_record_follows_the_primary(cluster: &Cluster) {
     let key = cluster.create_example();
     let store = cluster.store("bloodraven-publisher").await;
@@ -168,8 +168,7 @@ async fn the_dns_record_follows_the_primary(cluster: &Cluster) {
     assert!(!publication.set_dns(&without, &"pdx".into(), &stands).await.unwrap());
 }
 
-/// A publisher that stood still between its decision and the write changes nothing: neither when it is told so, nor when the record
-/// was changed while it asked.
+/// A publisher with a stale decision changes nothing, whether its check says so or the record changes during the check.
 async fn an_old_decision_changes_no_record(cluster: &Cluster) {
     let key = cluster.create_example();
     let store = cluster.store("bloodraven-publisher").await;
@@ -184,7 +183,7 @@ async fn an_old_decision_changes_no_record(cluster: &Cluster) {
     assert!(told.to_string().contains("the run has moved on"), "{told}");
     assert_eq!(names(), "192.0.2.10");
 
-    // The first answer is true when it is given; before it is acted on, a run moves the record.
+    // The first check passes, but a run moves the record before the write.
     let asked = AtomicU32::new(0);
     let overtaken = || {
         async {
@@ -205,7 +204,7 @@ async fn an_old_decision_changes_no_record(cluster: &Cluster) {
     assert_eq!((names(), asked.into_inner()), ("192.0.2.20".into(), 2));
 }
 
-/// A pod that took a known one's name is labelled by the call that moves the role, and one that came beside it by the next call.
+/// A pod recreated under a known name is labelled by the call that moves the role, and an additional pod by the next.
 async fn new_pods_are_found(cluster: &Cluster) {
     let key = cluster.create_example();
     let group = cluster.store("bloodraven-publisher").await.get(&key).await.unwrap();
@@ -236,8 +235,9 @@ async fn new_pods_are_found(cluster: &Cluster) {
     assert_eq!(publication.set_labels(&group, &before).await.unwrap(), 0);
 }
 
-/// The readers' label is set and taken away again, on the pods of the named sites alone and only where that changes anything; the
-/// role beside it stays. spec: PF-TOP-05
+/// The reader label is set and removed only on the named sites' pods and only when it changes, and the role label
+/// stays.
+/// spec: PF-TOP-05
 async fn the_readers_label_comes_and_goes(cluster: &Cluster) {
     let key = cluster.create_example();
     let group = cluster.store("bloodraven-publisher").await.get(&key).await.unwrap();
@@ -277,7 +277,7 @@ async fn the_readers_label_comes_and_goes(cluster: &Cluster) {
     }
 }
 
-/// Labels and the DNS record say what the roles are, in each case above.
+/// Labels and the DNS record follow the roles in each case above.
 #[tokio::test]
 async fn labels_and_dns_follow_the_roles() {
     let cluster = Cluster::up("publication").await;

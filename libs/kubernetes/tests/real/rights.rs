@@ -1,4 +1,4 @@
-//! Each binary may do what it does, and nothing else.
+//! RBAC: each binary has the permissions that it needs and no others.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use kube::api::{Api, PostParams};
 
 use crate::cluster::Cluster;
 
-/// API group, resource and subresource of what a right is about.
+/// The API group, resource and subresource of each checked permission.
 const SUBJECTS: &[(&str, &str, &str)] = &[
     ("shipstream.io", "mysqlfailovergroups", ""),
     ("shipstream.io", "mysqlfailovergroups", "status"),
@@ -36,7 +36,7 @@ const VERBS: &[&str] = &[
 const GROUPS: &str = "mysqlfailovergroups";
 const STATUS: &str = "mysqlfailovergroups/status";
 
-/// Every right of every binary; whatever is not listed must be refused.
+/// Every permission of every binary. Anything not listed must be denied.
 const RIGHTS: &[(&str, &[(&str, &str)])] = &[
     (
         "admission",
@@ -114,7 +114,7 @@ async fn allowed(client: &Client, verb: &str, (group, resource, subresource): (&
     answer.status.unwrap().allowed
 }
 
-/// The rights of every ServiceAccount are exactly the listed ones.
+/// Every ServiceAccount has exactly the listed permissions.
 #[tokio::test]
 async fn rights_are_exactly_those_listed() {
     let cluster = Cluster::up("rights").await;
@@ -141,7 +141,7 @@ async fn rights_are_exactly_those_listed() {
     }
 }
 
-/// The fencer reads a group and is refused every write of it.
+/// The fencer can read a group but cannot write to it.
 #[tokio::test]
 async fn the_fencer_cannot_write() {
     let cluster = Cluster::up("fencer").await;

@@ -1,4 +1,4 @@
-//! Conditioned writes on a real API server.
+//! Conditional writes on a real API server.
 
 use bloodraven_ports::{AnnotationChanges, GroupStore, SitesUpdate, StoreError};
 use bloodraven_types::group::{ClaimStatus, SiteStatus};
@@ -37,8 +37,7 @@ fn is_conflict<T>(result: &Result<T, StoreError>) -> bool {
     matches!(result, Err(StoreError::Conflict { .. }))
 }
 
-/// Status and annotations are written only on the version that was read; the second program with it gets a conflict and
-/// changes nothing. spec: PF-DUR-01
+/// A status or annotation write based on a stale version gets a conflict and changes nothing. spec: PF-DUR-01
 async fn a_stale_version_is_a_conflict(cluster: &Cluster) {
     let key = cluster.create_example();
     let store = cluster.store("bloodraven-status-writer").await;
@@ -56,8 +55,8 @@ async fn a_stale_version_is_a_conflict(cluster: &Cluster) {
     assert_eq!((now.epoch(), &now), (Epoch::new(1), &second));
 }
 
-/// A group that was deleted and made again under its name takes no write that was meant for the former one, observations
-/// included, and inherits nothing. spec: PF-CLM-08
+/// A recreated group inherits nothing and rejects every write meant for its predecessor, including observations.
+/// spec: PF-CLM-08
 async fn another_object_of_the_name_is_a_conflict(cluster: &Cluster) {
     let key = cluster.create_example();
     let store = cluster.store("admin").await;
@@ -65,7 +64,7 @@ async fn another_object_of_the_name_is_a_conflict(cluster: &Cluster) {
     let former = store.write_status(&group, &epoch(&group, 7)).await.unwrap();
     cluster.kubectl(&["delete", "mfg", "orders"], None).unwrap();
     assert!(matches!(store.get(&key).await, Err(StoreError::NotFound { .. })));
-    // A server may answer that there is no such object, or that its uid is none; either way nothing was written.
+    // The server may report a missing object or a uid mismatch. Either way nothing was written.
     let gone = store.write_status(&former, &epoch(&former, 8)).await;
     assert!(
         matches!(gone, Err(StoreError::NotFound { .. } | StoreError::Conflict { .. })),
@@ -81,7 +80,7 @@ async fn another_object_of_the_name_is_a_conflict(cluster: &Cluster) {
         &store.write_annotations(&former, &change("a/b", Some("c"))).await
     ));
     assert!(is_conflict(&store.write_sites(&key, &former.uid, &update).await));
-    // Not even with the version of the new object is the former one's uid accepted.
+    // The old uid is rejected even with the new object's version.
     let forged = Group {
         resource_version: recreated.resource_version.clone(),
         ..former.clone()
@@ -96,7 +95,7 @@ async fn another_object_of_the_name_is_a_conflict(cluster: &Cluster) {
     assert!(is_conflict(&store.write_sites(&key, &former.uid, &update).await));
 }
 
-/// Observations come and go beside the record and never change it, and neither loses the other's last write.
+/// Concurrent writes of site observations and of the record never overwrite each other.
 async fn observations_leave_the_record_alone(cluster: &Cluster) {
     let key = cluster.create_example();
     let writer = cluster.store("bloodraven-status-writer").await;
@@ -121,7 +120,7 @@ async fn observations_leave_the_record_alone(cluster: &Cluster) {
     assert_eq!(group.status.active_site, None);
     assert_eq!(group.status.sites, second.sites);
     assert_eq!(group.epoch(), Epoch::new(4));
-    // Again nothing active: there is nothing to remove, and that is no failure.
+    // Clearing an active site that is already absent is not an error.
     manager.write_sites(&key, &group.uid, &second).await.unwrap();
 
     let observing = async {
@@ -156,7 +155,7 @@ async fn observations_leave_the_record_alone(cluster: &Cluster) {
     assert_eq!(group.status.sites[0].state, SiteState::ReadOnly);
 }
 
-/// Only the value that was evaluated is removed: one that kubectl wrote between the read and the removal survives.
+/// Only the evaluated value is removed, so a value that kubectl wrote between the read and the removal survives.
 /// spec: PF-REQ-08; report: B59
 async fn a_rewritten_annotation_survives_the_removal(cluster: &Cluster) {
     let key = cluster.create_example();
@@ -175,10 +174,11 @@ async fn a_rewritten_annotation_survives_the_removal(cluster: &Cluster) {
     assert_eq!(removed.annotation(annotation::PLANNED_FAILOVER), None);
 }
 
-/// In a thousand interleavings of a user who rewrites the request and a controller that removes what it evaluated, no
-/// request disappears unevaluated: each was evaluated, or the user's next one took its place. spec: PF-REQ-08; report: B59
+/// In a thousand interleavings of a user who rewrites the request and a controller that removes it, every request is
+/// either evaluated or replaced by the user's next one.
+/// spec: PF-REQ-08; report: B59
 ///
-/// A run of the tests plays a tenth of them, and `cargo xtask test --all` all.
+/// A normal test run covers a tenth of them; `cargo xtask test --all` covers all.
 async fn no_interleaving_loses_a_request(cluster: &Cluster) {
     let all = std::env::var("BLOODRAVEN_PART").is_ok_and(|part| part == "all");
     let writes: u32 = if all { 1000 } else { 100 };
@@ -238,7 +238,7 @@ async fn no_interleaving_loses_a_request(cluster: &Cluster) {
     assert!(!evaluated.is_empty() && evaluated.is_sorted_by_key(|value| value.parse::<u32>().unwrap()));
 }
 
-/// No write of the store undoes one that it has not read, in each case above.
+/// In each case above, no write of the store overwrites a write that it has not read.
 #[tokio::test]
 async fn no_write_overwrites_another() {
     let cluster = Cluster::up("store").await;

@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, EXAMPLE};
 
-/// The rights that taints need beyond the publisher's usual ones.
+/// The additional permissions that the publisher needs for taints.
 const RIGHTS: &str = include_str!("../../../../k8s/optional/node-taints.yaml");
 
-/// Makes a node in each of two zones and one that is in both, and a group whose sites select them.
+/// Creates a node in each of two zones, one in both and one in neither, and a group whose sites select them.
 async fn tainting(cluster: &Cluster) -> (Group, KubernetesTaints) {
     let sites = [("iad", "mysql-orders-iad"), ("pdx", "mysql-orders-pdx")];
     let example = sites.iter().fold(EXAMPLE.to_owned(), |text, (site, host)| {
@@ -44,7 +44,7 @@ async fn tainting(cluster: &Cluster) -> (Group, KubernetesTaints) {
     (group, taints)
 }
 
-/// Grants [`RIGHTS`], and waits until the API server's authorizer has heard of them.
+/// Grants [`RIGHTS`] and waits until the API server's authorizer applies them.
 async fn grant_rights(cluster: &Cluster) {
     let taints = KubernetesTaints::new(cluster.client("bloodraven-publisher").await);
     cluster.kubectl(&["create"], Some(RIGHTS)).unwrap();
@@ -55,7 +55,7 @@ async fn grant_rights(cluster: &Cluster) {
     }
 }
 
-/// Which nodes are read-only for the group, when this site is the primary.
+/// Whether each site is read-only when `site` is the primary.
 fn with_primary(site: &str) -> BTreeMap<SiteName, bool> {
     ["iad", "pdx"].map(|other| (other.into(), other != site)).into()
 }
@@ -94,8 +94,8 @@ fn changes(outcome: &TaintOutcome) -> Vec<(String, TaintAction)> {
         .collect()
 }
 
-/// The taint is on the nodes that only read-only sites select, moves with the primary, and stays where it is while the primary is not known; taints
-/// of others stay through all of it, and what is right is not written again.
+/// The taint is on the nodes that only read-only sites select, moves with the primary, and stays put while the primary
+/// is unknown; foreign taints survive, and a correct node is not rewritten.
 async fn the_taint_moves_with_the_primary(cluster: &Cluster) {
     const OURS: &str = "shipstream.io/db-readonly-orders";
     const FOREIGN: &str = "example.com/gpu";
@@ -149,7 +149,7 @@ async fn the_taint_moves_with_the_primary(cluster: &Cluster) {
         1,
         "put right"
     );
-    // A node that no site selects any more is set free, whichever site is primary.
+    // A node that no site selects any more is untainted, whichever site is primary.
     cluster.kubectl(&["label", "node", "east", "iad-"], None).unwrap();
     assert_eq!(
         changes(&taints.set_taints(&group, None).await),
@@ -158,8 +158,8 @@ async fn the_taint_moves_with_the_primary(cluster: &Cluster) {
     assert_eq!(keys(cluster), of(&[FOREIGN], &[]));
 }
 
-/// The taint of a group that is gone is found and taken off by the next publisher, and a group of the same name in another namespace
-/// keeps it for as long as that one wants it.
+/// The next publisher finds and removes a deleted group's taint, unless a group of the same name in another namespace
+/// still needs it.
 async fn the_taint_goes_with_its_group(cluster: &Cluster) {
     let (group, taints) = tainting(cluster).await;
     let mut twin = group.clone();
@@ -186,7 +186,7 @@ async fn the_taint_goes_with_its_group(cluster: &Cluster) {
     }
 }
 
-/// Taints that others put on in the same moment are never lost.
+/// Taints that others add concurrently are never lost.
 async fn taints_of_others_survive_a_race(cluster: &Cluster) {
     let (group, taints) = tainting(cluster).await;
     let others = |number: usize| {
@@ -200,7 +200,7 @@ async fn taints_of_others_survive_a_race(cluster: &Cluster) {
     assert_eq!(keys(cluster)["west"].len(), 4);
 }
 
-/// Without the right to see nodes it is told which rights are missing and where they are.
+/// Without permission to read nodes, the error names the manifest that grants it.
 async fn a_missing_right_is_told(cluster: &Cluster) {
     let (group, taints) = tainting(cluster).await;
     let outcome = taints.set_taints(&group, Some(&with_primary("iad"))).await;
@@ -212,7 +212,7 @@ async fn a_missing_right_is_told(cluster: &Cluster) {
     assert!(taints.tainting_groups().await.is_err());
 }
 
-/// Taints say which sites are read-only, in each case above. The rights are granted after the case that lacks them.
+/// Taints mark the read-only sites in each case above. The permissions are granted after the case that lacks them.
 #[tokio::test]
 async fn taints_follow_the_roles() {
     let cluster = Cluster::up("taints").await;

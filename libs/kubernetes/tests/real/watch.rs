@@ -41,7 +41,7 @@ fn requested(value: &str) -> impl Fn(GroupEvent) -> Option<Group> {
     move |event| applied(event).filter(|group| group.annotation(annotation::PLANNED_FAILOVER) == Some(&value))
 }
 
-/// Whether the server answers 410 to a watch from this version on.
+/// Whether the server responds with 410 to a watch from this version.
 async fn is_gone(cluster: &Cluster, version: &str) -> bool {
     let api: Api<MysqlFailoverGroup> = Api::all(cluster.client("admin").await);
     let params = WatchParams::default().timeout(5);
@@ -49,8 +49,7 @@ async fn is_gone(cluster: &Cluster, version: &str) -> bool {
     matches!(answers.next().await, Some(Ok(WatchEvent::Error(status))) if status.code == 410)
 }
 
-/// An annotation by kubectl is seen as it is made, a group that cannot be read is told beside the others, and a deleted
-/// one by its uid.
+/// The watch reports a kubectl annotation, an unreadable group next to the readable ones, and a deleted group's uid.
 #[tokio::test]
 async fn kubectl_is_seen() {
     let cluster = Cluster::up("watch").await;
@@ -62,7 +61,7 @@ async fn kubectl_is_seen() {
     let seen = next(&mut events, requested("pdx:maxLagWait=30s")).await;
     assert_eq!(seen.uid, group.uid);
 
-    // A duration that the pattern lets pass and that is too long to be read: it was stored while the server did not know the rules yet.
+    // A duration that matches the pattern but is too large to parse, stored while the server did not enforce the rules.
     let rules = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/plannedFailover/properties/maxLagWait/x-kubernetes-validations";
     let without = format!(r#"[{{"op": "remove", "path": "{rules}"}}]"#);
     let definition = "mysqlfailovergroups.shipstream.io";
@@ -101,8 +100,9 @@ async fn kubectl_is_seen() {
     assert_eq!(uid, group.uid);
 }
 
-/// A server that went away and came back with a gap in its history (410) is listed again: a request made in the gap is
-/// seen, one made and withdrawn in it is not, and a group deleted in it is told. report: B56
+/// After a restart leaves a gap in the server's history (410), the watch relists and reports the latest request and a
+/// group that was deleted in the gap.
+/// report: B56
 #[tokio::test]
 async fn a_gap_in_the_history_is_listed_again() {
     let cluster = Cluster::up("gap").await;

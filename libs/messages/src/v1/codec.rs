@@ -1,6 +1,6 @@
-//! The envelope as it is sent: CloudEvents in JSON, with the run as extension attributes.
+//! The wire format: a CloudEvents JSON envelope, with the run reference as extension attributes.
 //!
-//! The payload alone is `data`; its name is the last part of `type`. A reader ignores fields that it does not know.
+//! `data` contains only the payload, whose name is the last part of `type`. Readers ignore unknown fields.
 
 use bloodraven_types::{Command, Epoch, Fact, GroupKey, ObjectUid, Revision, RunId, RunRef, Timestamp};
 use schemars::JsonSchema;
@@ -11,12 +11,12 @@ use super::message::{Message, Payload};
 use super::names::{EMERGENCY_PREFIX, Kind};
 use super::subject::{VERSION, decode_token, encode_token};
 
-/// What every type begins with; the version follows.
+/// The prefix of every `type`. The version follows it.
 pub(crate) const TYPE_PREFIX: &str = "io.shipstream.bloodraven";
 const SPEC_VERSION: &str = "1.0";
 const SOURCE_PREFIX: &str = "/bloodraven/";
 
-/// Why a message has no bytes.
+/// An error encoding a message.
 #[derive(Debug, thiserror::Error)]
 #[error("could not write the {kind} {name} as JSON")]
 pub struct EncodeError {
@@ -26,62 +26,62 @@ pub struct EncodeError {
     source: serde_json::Error,
 }
 
-/// Why bytes are no message.
+/// An error decoding a message.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// They are not the envelope.
-    #[error("this is no message: {0}")]
+    /// The bytes are not a valid envelope.
+    #[error("invalid message envelope: {0}")]
     Envelope(#[source] serde_json::Error),
-    /// The envelope is of another CloudEvents version.
+    /// The envelope has another CloudEvents version.
     #[error("specversion is {found:?}, not \"1.0\"")]
     SpecVersion {
-        /// What it says.
+        /// The value that was found.
         found: String,
     },
-    /// The type is not one of ours.
+    /// The type is not a Bloodraven message type.
     #[error("type {found:?} is not io.shipstream.bloodraven.<version>.<kind>.<name>")]
     ForeignType {
-        /// What it says.
+        /// The value that was found.
         found: String,
     },
-    /// The message is of a version that this program does not read.
-    #[error("the message is of version {found:?}; this binary reads v1")]
+    /// The message has a version that this binary cannot read.
+    #[error("the message has version {found:?}; this binary reads v1")]
     UnknownVersion {
-        /// What it says.
+        /// The value that was found.
         found: String,
     },
-    /// The version is known, the name is not: the sender is newer.
+    /// The version is known but the name is not, so the sender is newer.
     #[error("there is no {kind} {name:?} in v1")]
     UnknownName {
         /// The kind.
         kind: Kind,
-        /// What it says.
+        /// The value that was found.
         name: String,
     },
-    /// The payload is not what the type says.
+    /// The payload does not match the type.
     #[error("the data of {kind} {name} cannot be read")]
     Data {
         /// The kind.
         kind: Kind,
         /// The name.
         name: String,
-        /// What is wrong.
+        /// The deserialisation error.
         #[source]
         source: serde_json::Error,
     },
-    /// Two parts of the message contradict each other: its sender is broken, or may not say this.
-    #[error("{attribute} is {found:?}, where the rest of the message makes it {expected:?}")]
+    /// Two parts of the message contradict each other. The sender is faulty, or is not authorised to send it.
+    #[error("{attribute} is {found:?}, but the rest of the message implies {expected:?}")]
     Contradiction {
         /// The attribute that differs.
         attribute: &'static str,
-        /// What it says.
+        /// The value that was found.
         found: String,
-        /// What the rest says.
+        /// The value that the rest of the message implies.
         expected: String,
     },
 }
 
-/// The envelope: CloudEvents attributes, then ours (lower case, as CloudEvents asks of extensions).
+/// The envelope: the CloudEvents attributes, then Bloodraven's extensions (in lower case, as CloudEvents requires).
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Envelope")]
 pub(crate) struct Envelope {
@@ -94,7 +94,7 @@ pub(crate) struct Envelope {
     kind: String,
     /// The version of CloudEvents.
     specversion: String,
-    /// When it was said, RFC 3339 with milliseconds, on the sender's clock.
+    /// When the message was sent, on the sender's clock, in RFC 3339 with milliseconds.
     #[schemars(with = "Timestamp")]
     time: String,
     /// `<namespace>/<group>`, percent-encoded.
@@ -104,15 +104,15 @@ pub(crate) struct Envelope {
     /// The content type of `data`.
     #[serde(default = "json")]
     datacontenttype: String,
-    /// The id of the run.
+    /// The run's ID.
     runid: RunId,
-    /// The revision of the record that the message was derived from or answers.
+    /// The revision of the record that the message was derived from or responds to.
     revision: Revision,
     /// The claim's epoch at that revision.
     epoch: Epoch,
     /// `metadata.uid` of the group.
     uid: ObjectUid,
-    /// Which telling of its name the message is.
+    /// Distinguishes messages with the same run, revision and name.
     attempt: u64,
     /// W3C Trace Context.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -134,7 +134,7 @@ pub(crate) fn schema_uri(kind: Kind) -> String {
 /// Writes a message as JSON.
 ///
 /// # Errors
-/// When a value cannot be written as JSON, which none of the domain's is known to do.
+/// When a value cannot be serialised, which no domain type is known to cause.
 pub fn encode(message: &Message) -> Result<Vec<u8>, EncodeError> {
     let kind = message.payload.kind();
     let name = message.payload.name();
@@ -160,13 +160,13 @@ pub fn encode(message: &Message) -> Result<Vec<u8>, EncodeError> {
     serde_json::to_vec(&envelope).map_err(failed)
 }
 
-/// Reads a message. With the `subject` that it came on, a message that says something else than its subject is
-/// refused, so that the right to publish on a subject is the right to say just that.
+/// Decodes a message. If `subject` is given, a message that does not match it is rejected, so that permission to
+/// publish on a subject grants only that kind of message.
 ///
 /// # Errors
-/// When the bytes are no message of this version, or contradict themselves or the subject.
+/// When the bytes are not a message of this version, or contradict themselves or the subject.
 pub fn decode(subject: Option<&str>, bytes: &[u8]) -> Result<Message, DecodeError> {
-    let envelope: Envelope = serde_json::from_slice(bytes).map_err(|error| explain(bytes, error))?;
+    let envelope: Envelope = serde_json::from_slice(bytes).map_err(|error| envelope_error(bytes, error))?;
     if envelope.specversion != SPEC_VERSION {
         return Err(DecodeError::SpecVersion {
             found: envelope.specversion,
@@ -199,7 +199,7 @@ pub fn decode(subject: Option<&str>, bytes: &[u8]) -> Result<Message, DecodeErro
         traceparent: envelope.traceparent,
         payload,
     };
-    agree(
+    check_matches(
         "the record's run",
         &message.about.run_id.to_string(),
         || match &message.payload {
@@ -208,15 +208,15 @@ pub fn decode(subject: Option<&str>, bytes: &[u8]) -> Result<Message, DecodeErro
             Payload::Fact(_) | Payload::Command(_) => message.about.run_id.to_string(),
         },
     )?;
-    agree("type", name, || message.payload.name().to_owned())?;
-    agree("id", &envelope.id, || message.id().to_string())?;
+    check_matches("type", name, || message.payload.name().to_owned())?;
+    check_matches("id", &envelope.id, || message.id().to_string())?;
     if let Some(subject) = subject {
-        agree("the subject that it came on", subject, || message.subject())?;
+        check_matches("the NATS subject", subject, || message.subject())?;
     }
     Ok(message)
 }
 
-fn agree(attribute: &'static str, found: &str, expected: impl FnOnce() -> String) -> Result<(), DecodeError> {
+fn check_matches(attribute: &'static str, found: &str, expected: impl FnOnce() -> String) -> Result<(), DecodeError> {
     let expected = expected();
     if found == expected {
         return Ok(());
@@ -228,8 +228,9 @@ fn agree(attribute: &'static str, found: &str, expected: impl FnOnce() -> String
     })
 }
 
-/// A later version may have another envelope: its version is then the better answer than a missing field.
-fn explain(bytes: &[u8], error: serde_json::Error) -> DecodeError {
+/// A later version may have a different envelope. In that case, an unknown version is a more useful error than a
+/// missing field.
+fn envelope_error(bytes: &[u8], error: serde_json::Error) -> DecodeError {
     #[derive(Deserialize)]
     struct TypeOnly {
         #[serde(rename = "type")]
@@ -276,7 +277,7 @@ fn group_of(subject: &str) -> Result<GroupKey, DecodeError> {
     Ok(GroupKey { namespace, name })
 }
 
-/// The domain's enums carry their name beside their data; in a message as it is sent the name is in the type.
+/// The domain enums serialise their name next to their data. On the wire, the name is in `type` instead.
 fn payload_to_data(payload: &Payload) -> Result<Value, serde_json::Error> {
     let tagged = match payload {
         Payload::Fact(fact) => serde_json::to_value(fact)?,

@@ -1,27 +1,27 @@
-//! The id of a message: `<runid>/<revision>/<name>/<attempt>`.
+//! The message ID: `<runid>/<revision>/<name>/<attempt>`.
 
 use std::fmt;
 
 use bloodraven_types::{Revision, RunId};
 
-/// What makes two copies the same message. Its text is the envelope's `id` and the `Nats-Msg-Id` header.
+/// The identity used to deduplicate messages. Its text is the envelope's `id` and the `Nats-Msg-Id` header.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageId {
     /// The run that the message is about.
     pub run_id: RunId,
-    /// The revision of the record that it was derived from or answers.
+    /// The revision of the record that the message was derived from or responds to.
     pub revision: Revision,
-    /// The name of the fact, command or record; no two kinds share one.
+    /// The name of the fact, command or record. Names are unique across kinds.
     pub name: &'static str,
-    /// Which telling of that name it is; see the module `v1`.
+    /// Distinguishes messages with the same run, revision and name. See the module `v1`.
     pub attempt: u64,
 }
 
 impl MessageId {
-    /// W3C Trace Context of the message: the run is the trace, so that every program's part of a run is found under
-    /// one id without asking the others, and the message is the span that its handling belongs to.
+    /// The message's W3C Trace Context. The trace ID is the run ID, so all controllers join the same trace without
+    /// coordination. The span ID is derived from the message ID.
     pub fn traceparent(&self) -> String {
-        // FNV-1a: any fixed function of the id does, it only has to be the same everywhere.
+        // FNV-1a. Any hash works, as long as every controller uses the same one.
         let span = self.to_string().bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
         });

@@ -1,37 +1,38 @@
-//! Subjects of questions, beside those of the stream: they are answered at once or not at all, and nothing of them is kept.
+//! Subjects for request-reply inquiries. They are outside the stream, so they are answered immediately or not at all,
+//! and never stored.
 
 use bloodraven_types::GroupKey;
 
 use super::subject::{GroupTokens, VERSION};
 
-/// What the subjects of signs of life begin with.
+/// The subject prefix of liveness checks.
 const PRESENCE: &str = "bloodraven-presence";
-/// What the subjects of inquiries begin with.
+/// The subject prefix of inquiries.
 const INQUIRY: &str = "bloodraven.inquiry";
-/// The program that looks after groups, and is asked about each of them.
+/// The controller that has one actor, and one subject, for each group.
 const MANAGER: &str = "topology-manager";
 
-/// Where a program is asked for a sign of life.
+/// The subject of a controller's liveness check.
 pub fn program_presence(program: &str) -> String {
     format!("{PRESENCE}.{program}")
 }
 
-/// Where a group's topology manager is asked for a sign of life.
+/// The subject of the liveness check of a group's topology manager.
 pub fn manager_presence(group: &GroupKey) -> String {
     of_group(&format!("{PRESENCE}.{MANAGER}"), &GroupTokens::of(group))
 }
 
-/// Where a program is asked about its rights at the API server.
+/// The subject for asking a controller about its RBAC permissions.
 pub fn rights_inquiry(program: &str) -> String {
     format!("{INQUIRY}.{VERSION}.{program}.rights")
 }
 
-/// Where the dragonfly promoter is asked whether a cache can move.
+/// The subject for asking the dragonfly promoter whether a cache can fail over.
 pub fn cache_inquiry() -> String {
     format!("{INQUIRY}.{VERSION}.dragonfly-promoter.cache")
 }
 
-/// Where a group's topology manager is asked what the server of a site does now.
+/// The subject for asking a group's topology manager about the current state of a site's server.
 pub fn site_inquiry(group: &GroupKey) -> String {
     of_group(&format!("{INQUIRY}.{VERSION}.{MANAGER}.site"), &GroupTokens::of(group))
 }

@@ -1,4 +1,4 @@
-//! A message in memory: what the envelope says, and the payload.
+//! A decoded message: the envelope's attributes and the payload.
 
 use bloodraven_types::annotation::{CONFIRMED, RunSince};
 use bloodraven_types::group::FailoverRecord;
@@ -12,64 +12,65 @@ use super::id::MessageId;
 use super::names::{Kind, emergency_record_name, record_name};
 use super::subject::message_subject;
 
-/// The longest GTID set that a record message carries, in bytes. A server takes messages of 1 MB by default, and the
-/// record has two sets; the API server has the whole record (report B07).
+/// The maximum size of a GTID set in a record message, in bytes. NATS limits messages to 1 MB by default, and a record
+/// has two sets. The full record is available from the API server (report B07).
 pub const LARGEST_SET_BYTES: usize = 256 * 1024;
 
 /// One message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// The program that says it, like `fencer`.
+    /// The sending controller, such as `fencer`.
     pub source: String,
-    /// When it was said, on the sender's wall clock, to the millisecond. For administrators; no program decides by it.
+    /// When the message was sent, on the sender's wall clock, to the millisecond. Informational only.
     pub time: Timestamp,
-    /// Which run it is about, and which state of it.
+    /// The run and revision that the message refers to.
     pub about: RunRef,
-    /// Which telling of its name it is; see the module `v1`.
+    /// Distinguishes messages with the same run, revision and name. See the module `v1`.
     pub attempt: u64,
     /// W3C Trace Context, when the sender traces.
     pub traceparent: Option<String>,
-    /// What it says.
+    /// The payload.
     pub payload: Payload,
 }
 
-/// What a message says.
+/// The content of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// What a program has seen or done.
+    /// An observation or result that a controller reports.
     Fact(Fact),
-    /// What a record asks a program to do.
+    /// An action that a record requires of a controller.
     Command(Command),
     /// A record that was committed.
     Record(Box<GroupRecord>),
-    /// A record of an emergency that was committed.
+    /// A committed emergency failover record.
     Emergency(Box<EmergencyRecord>),
 }
 
-/// A committed record, with what else the status and the annotations say about its run.
+/// A committed run record, with related data from the status and annotations.
 ///
-/// Executors warm up on it and learn that a run has moved on. It proves nothing: a program reads the object before it acts.
+/// Executors use it to warm up and to learn that a run has advanced. It is not proof: a controller reads the object
+/// before it acts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupRecord {
     /// The version of the object that holds the record.
     pub resource_version: ResourceVersion,
-    /// The unique writable site, as the status says it.
+    /// The only writable site, according to the status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub active_site: Option<SiteName>,
-    /// Whether the confirmed annotation names this run: the claim is released (PF-CLM-06).
+    /// Whether the confirmed annotation names this run, which means that the claim is released (PF-CLM-06).
     pub confirmed: bool,
     /// The last failover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_failover: Option<FailoverRecord>,
     /// The record.
     pub planned_failover: PlannedFailover,
-    /// GTID sets that are too long for a message; they are in the object.
+    /// GTID sets that were omitted because they are too long for a message. Read them from the object.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left_out: Vec<LeftOut>,
 }
 
-/// A committed record of an emergency.
+/// A committed emergency failover record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EmergencyRecord {
@@ -77,33 +78,33 @@ pub struct EmergencyRecord {
     pub resource_version: ResourceVersion,
     /// The record.
     pub emergency: EmergencyFailover,
-    /// GTID sets that are too long for a message; they are in the object.
+    /// GTID sets that were omitted because they are too long for a message. Read them from the object.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left_out: Vec<LeftOut>,
 }
 
-/// A value that was left out of a message for its length.
+/// A value that was omitted from a message because of its size.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LeftOut {
-    /// Where it belongs, like `plannedFailover.fence.gtidSet`.
+    /// The field path, such as `plannedFailover.fence.gtidSet`.
     pub field: String,
-    /// How long it is.
+    /// The value's size in bytes.
     pub bytes: u64,
 }
 
 impl Message {
-    /// What was seen or done.
+    /// Creates a fact message.
     pub fn fact(source: &str, time: Timestamp, about: RunRef, attempt: u64, fact: Fact) -> Self {
         Self::new(source, time, about, attempt, Payload::Fact(fact))
     }
 
-    /// What the record asks for. `attempt` counts from 1.
+    /// Creates a command message. `attempt` starts at 1.
     pub fn command(source: &str, time: Timestamp, about: RunRef, attempt: u64, command: Command) -> Self {
         Self::new(source, time, about, attempt, Payload::Command(command))
     }
 
-    /// The record of the group's latest run; absent when there has been none.
+    /// The record of the group's latest planned failover. `None` if there has been none.
     pub fn record(source: &str, time: Timestamp, group: &Group, attempt: u64) -> Option<Self> {
         let about = RunRef::of(group)?;
         let record = GroupRecord::of(group)?;
@@ -116,7 +117,7 @@ impl Message {
         ))
     }
 
-    /// The record of the group's latest emergency; absent when there has been none.
+    /// The record of the group's latest emergency failover. `None` if there has been none.
     pub fn emergency(source: &str, time: Timestamp, group: &Group, attempt: u64) -> Option<Self> {
         let about = RunRef::of_emergency(group)?;
         let payload = Payload::Emergency(Box::new(EmergencyRecord::of(group)?));
@@ -136,7 +137,7 @@ impl Message {
         message
     }
 
-    /// What makes two copies the same message.
+    /// The ID used to deduplicate the message.
     pub fn id(&self) -> MessageId {
         MessageId {
             run_id: self.about.run_id,
@@ -146,7 +147,7 @@ impl Message {
         }
     }
 
-    /// The subject that it is published to.
+    /// The subject that the message is published to.
     pub fn subject(&self) -> String {
         message_subject(&self.about.group, self.payload.kind(), self.payload.name())
     }
@@ -172,8 +173,8 @@ impl Payload {
         }
     }
 
-    /// Whether it is about an emergency rather than a planned run. The two are told apart wherever the latest of a run
-    /// counts: a group may have one of each.
+    /// Whether the payload concerns an emergency failover rather than a planned one. A group may have one of each, so
+    /// code that tracks the latest run must distinguish them.
     pub const fn is_of_emergency(&self) -> bool {
         match self {
             Self::Fact(fact) => fact.is_of_emergency(),
@@ -185,7 +186,7 @@ impl Payload {
 }
 
 impl GroupRecord {
-    /// The record of the group's latest run; absent when there has been none.
+    /// The record of the group's latest planned failover. `None` if there has been none.
     pub fn of(group: &Group) -> Option<Self> {
         let run = group.run()?;
         let confirmed = group
@@ -227,7 +228,7 @@ impl GroupRecord {
 }
 
 impl EmergencyRecord {
-    /// The record of the group's latest emergency; absent when there has been none.
+    /// The record of the group's latest emergency failover. `None` if there has been none.
     pub fn of(group: &Group) -> Option<Self> {
         let mut record = Self {
             resource_version: group.resource_version.clone(),

@@ -1,17 +1,17 @@
 //! Version 1 of the messages.
 //!
 //! The payloads of facts and commands *are* the domain's [`Fact`](bloodraven_types::Fact) and
-//! [`Command`](bloodraven_types::Command) while the two are equal. The day the domain changes in a way that the schemas
-//! in `schemas/v1` do not allow, the old shapes are copied here, with a conversion.
+//! [`Command`](bloodraven_types::Command), for as long as their formats agree. If the domain changes in a way that the
+//! schemas in `schemas/v1` do not allow, copy the old types here and add a conversion.
 //!
 //! # Ids
 //!
-//! A message's id is `<runid>/<revision>/<name>/<attempt>`; the same id is the same message, and the first copy wins.
-//! The attempt of a command is 1 when it is given for the first time. Every other telling has a number that its sender draws
-//! and that grows, also over the sender's restarts (the wall clock's milliseconds, or one more than the last number when the
-//! clock has not moved). Two tellings of one name at one revision are so never taken for one, as they may say different things
-//! (`waiting` for another reason) or be said again because the first was lost; what is repeated until the stream has it is one
-//! telling with one id.
+//! A message's ID is `<runid>/<revision>/<name>/<attempt>`. Messages with the same ID are duplicates, and the first
+//! copy wins. A command's attempt is 1 when it is first sent. For every other message, the sender picks a number that
+//! increases even across restarts: the wall clock in milliseconds, or the last number plus one if the clock has not
+//! advanced. Two messages with the same name and revision are therefore never mistaken for duplicates. They may differ
+//! in content (`waiting` for another reason), or the second may replace a lost first. Resends of one message until the
+//! stream stores it keep the same ID.
 
 mod asyncapi;
 mod codec;

@@ -1,16 +1,16 @@
-//! The names in messages: the kinds of messages and what each kind can say.
+//! The kinds of message, and the names of each kind.
 
 use std::fmt;
 
 use bloodraven_types::Phase;
-use bloodraven_types::words::EmergencyPhase;
+use bloodraven_types::enums::EmergencyPhase;
 
-/// What a message is.
+/// The kind of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
-    /// What a program has seen or done.
+    /// An observation or result that a controller reports.
     Fact,
-    /// What a record asks a program to do.
+    /// An action that a record requires of a controller.
     Command,
     /// A record that was committed.
     Record,
@@ -72,7 +72,7 @@ pub const COMMANDS: [&str; 15] = [
     "publish-emergency",
 ];
 
-/// The names of all records: the phases in the order of a run, and after them those of an emergency.
+/// The names of all records: the phases of a planned failover in order, then those of an emergency failover.
 pub const RECORDS: [&str; 20] = [
     "admitting",
     "deferred",
@@ -114,10 +114,10 @@ pub const fn record_name(phase: Phase) -> &'static str {
     }
 }
 
-/// What the names of an emergency's records begin with.
+/// The name prefix of emergency failover records.
 pub(crate) const EMERGENCY_PREFIX: &str = "emergency-";
 
-/// The name of a record of an emergency in that phase.
+/// The name of an emergency failover record in that phase.
 pub const fn emergency_record_name(phase: EmergencyPhase) -> &'static str {
     match phase {
         EmergencyPhase::Detected => "emergency-detected",
@@ -183,7 +183,7 @@ mod tests {
             .collect()
     }
 
-    /// The lists of names are the domain's, so that no fact or command is without a channel.
+    /// The name lists match the domain enums, so that every fact and command has a channel.
     #[test]
     fn names_are_those_of_the_domain() {
         assert_eq!(names_in(&schema_for!(Fact)), FACTS);
@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(phases, RECORDS);
     }
 
-    /// No name is used by two kinds, so that an id, which does not say the kind, names one message.
+    /// No name is used by two kinds, because a message ID does not include the kind.
     #[test]
     fn no_name_is_used_twice() {
         let all: Vec<_> = Kind::ALL.iter().flat_map(|kind| kind.names()).collect();

@@ -1,36 +1,36 @@
-//! Who says and hears what: the part that each program has in the conversation.
+//! The messages that each controller sends and receives.
 //!
-//! `cargo xtask schema` compares this table with the sources of the programs, and derives from it what each may do at NATS.
+//! `cargo xtask schema` checks this table against the controllers' sources, and derives the NATS permissions from it.
 
-/// One program's part.
+/// One client's use of the bus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// The program, as the source of its messages and the name of its durable consumer.
+    /// The client's name, used as the source of its messages and as the name of its durable consumer.
     pub program: &'static str,
-    /// The facts that it tells.
+    /// The facts that the client reports.
     pub facts: &'static [&'static str],
-    /// The commands that it carries out.
+    /// The commands that the client executes.
     pub commands: &'static [&'static str],
-    /// What else it does on the bus.
+    /// The client's role on the bus.
     pub role: Role,
 }
 
-/// What a program does on the bus beside telling its facts.
+/// A client's role on the bus, beyond reporting its facts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Nothing.
+    /// Only reports facts.
     Requester,
-    /// It hears every fact, announces records and gives commands, and keeps the stream.
+    /// Receives every fact, publishes records and commands, and manages the stream.
     Recorder,
-    /// It carries out commands.
+    /// Executes commands.
     Executor,
-    /// It carries out commands, answers for each group, and asks the other programs.
+    /// Executes commands, responds to inquiries about each group, and sends inquiries to other controllers.
     Manager,
-    /// It reads what was said.
+    /// Only reads the stream.
     Reader,
 }
 
-/// Every part; no other client has a place on the bus.
+/// Every client of the bus.
 pub static PARTS: [Part; 9] = [
     Part {
         program: "admission",
@@ -125,17 +125,14 @@ mod tests {
     use super::*;
     use crate::v1::{COMMANDS, FACTS};
 
-    /// Every command is carried out by one program, and every fact has a program that tells it.
+    /// Each command is executed by exactly one controller, and each fact is reported by at least one.
     #[test]
     fn every_name_has_a_program() {
-        let carried_out: Vec<_> = PARTS.iter().flat_map(|part| part.commands).copied().collect();
-        assert_eq!(carried_out.len(), COMMANDS.len());
-        assert_eq!(
-            carried_out.into_iter().collect::<BTreeSet<_>>(),
-            BTreeSet::from(COMMANDS)
-        );
-        let told: BTreeSet<_> = PARTS.iter().flat_map(|part| part.facts).copied().collect();
+        let executed: Vec<_> = PARTS.iter().flat_map(|part| part.commands).copied().collect();
+        assert_eq!(executed.len(), COMMANDS.len());
+        assert_eq!(executed.into_iter().collect::<BTreeSet<_>>(), BTreeSet::from(COMMANDS));
+        let reported: BTreeSet<_> = PARTS.iter().flat_map(|part| part.facts).copied().collect();
 
-        assert_eq!(told, BTreeSet::from(FACTS));
+        assert_eq!(reported, BTreeSet::from(FACTS));
     }
 }

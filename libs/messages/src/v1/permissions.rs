@@ -1,7 +1,9 @@
-//! What each program may do at NATS: the subjects of its part and no others, and the server's configuration that says so.
+//! NATS permissions: each client is limited to the subjects that it needs. This module also generates the server
+//! configuration.
 //!
-//! A program that could change the stream, or read it past its consumer, could have the server itself publish a command. So only the
-//! program that gives the commands keeps the stream, and no user has the subjects of `DIRECT.GET`.
+//! A client that could change the stream, or read it other than through its consumer, could make the server itself
+//! publish a command. Only the controller that sends commands therefore manages the stream, and no user has access to
+//! `DIRECT.GET`.
 
 use std::fmt::{self, Write as _};
 
@@ -10,29 +12,29 @@ use super::names::Kind;
 use super::parts::{PARTS, Part, Role};
 use super::subject::{STREAM, SubjectFilter, encode_token};
 
-/// What the requests to JetStream begin with.
+/// The subject prefix of the JetStream API.
 const API: &str = "$JS.API";
 
-/// What one user may do at NATS.
+/// The permissions of one NATS user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Permissions {
-    /// The subjects that it may publish to.
+    /// The subjects that the user may publish to.
     pub publish: Vec<String>,
-    /// What of these it may not publish to.
+    /// Exceptions to `publish`.
     pub not_publish: Vec<String>,
-    /// The subjects that it may subscribe to.
+    /// The subjects that the user may subscribe to.
     pub subscribe: Vec<String>,
-    /// Whether it may answer what it is asked, once.
+    /// Whether the user may send one reply to each request.
     pub answers: bool,
 }
 
-/// The first part of every subject on which the client of that name is answered.
+/// The prefix of the reply subjects of the named client.
 pub fn inbox_prefix(client: &str) -> String {
     format!("_INBOX.{}", encode_token(client))
 }
 
 impl Part {
-    /// The user's name at NATS, which is the name of the executable.
+    /// The NATS user name, which is the name of the executable.
     pub fn user(&self) -> String {
         match self.role {
             Role::Reader => self.program.to_owned(),
@@ -40,12 +42,12 @@ impl Part {
         }
     }
 
-    /// The variable of the server's configuration that has the user's password.
+    /// The variable in the server's configuration that holds the user's password.
     pub fn password_variable(&self) -> String {
         format!("{}_PASSWORD", self.user().replace('-', "_").to_uppercase())
     }
 
-    /// What it may do at NATS.
+    /// The client's NATS permissions.
     pub fn permissions(&self) -> Permissions {
         let mut permissions = Permissions {
             publish: self
@@ -57,27 +59,27 @@ impl Part {
             subscribe: vec![format!("{}.>", inbox_prefix(self.program))],
             answers: self.role != Role::Reader,
         };
-        let hears = &mut permissions.subscribe;
-        hears.extend(self.commands.iter().map(|&name| SubjectFilter::command(name).subject()));
+        let subscribe = &mut permissions.subscribe;
+        subscribe.extend(self.commands.iter().map(|&name| SubjectFilter::command(name).subject()));
         if self.role != Role::Reader {
-            hears.push(rights_inquiry(self.program));
+            subscribe.push(rights_inquiry(self.program));
         }
         if self.commands.contains(&"sync-cache") {
-            hears.push(cache_inquiry());
+            subscribe.push(cache_inquiry());
         }
         match self.role {
             Role::Requester => {}
             Role::Recorder => {
-                hears.push(SubjectFilter::FACTS.subject());
-                let says = &mut permissions.publish;
-                says.extend([Kind::Command, Kind::Record].map(|kind| SubjectFilter { kind, name: None }.subject()));
-                says.extend(of_every_group());
-                says.extend(["CREATE", "UPDATE"].map(|verb| format!("{API}.STREAM.{verb}.{STREAM}")));
-                says.extend(consumer(self.program));
+                subscribe.push(SubjectFilter::FACTS.subject());
+                let publish = &mut permissions.publish;
+                publish.extend([Kind::Command, Kind::Record].map(|kind| SubjectFilter { kind, name: None }.subject()));
+                publish.extend(of_every_group());
+                publish.extend(["CREATE", "UPDATE"].map(|verb| format!("{API}.STREAM.{verb}.{STREAM}")));
+                publish.extend(consumer(self.program));
             }
             Role::Executor | Role::Manager => {
-                hears.push(SubjectFilter::RECORDS.subject());
-                hears.push(program_presence(self.program));
+                subscribe.push(SubjectFilter::RECORDS.subject());
+                subscribe.push(program_presence(self.program));
                 permissions.publish.extend(consumer(self.program));
             }
             Role::Reader => permissions.read_stream(),
@@ -93,7 +95,7 @@ impl Part {
 }
 
 impl Permissions {
-    /// Reading goes by a consumer that the server names, and never by one that a program owns.
+    /// Allows reading through a server-named consumer, but never through a controller's durable consumer.
     fn read_stream(&mut self) {
         self.publish.extend([
             format!("{API}.STREAM.INFO.{STREAM}"),
@@ -112,7 +114,7 @@ impl Part {
     }
 }
 
-/// What takes a program to its own durable consumer.
+/// The subjects that a controller needs to use its own durable consumer.
 fn consumer(durable: &str) -> Vec<String> {
     let mut subjects = vec![format!("{API}.STREAM.INFO.{STREAM}")];
     subjects.extend(
@@ -123,7 +125,7 @@ fn consumer(durable: &str) -> Vec<String> {
     subjects
 }
 
-/// The text of `k8s/nats/permissions.conf`: a user for each program. What is committed there must equal this.
+/// The contents of `k8s/nats/permissions.conf`, with one user for each client. The committed file must match.
 pub fn nats_permissions() -> String {
     let mut text = String::new();
     // Writing to a String cannot fail.
@@ -134,7 +136,7 @@ pub fn nats_permissions() -> String {
 fn write_configuration(out: &mut String) -> fmt::Result {
     writeln!(
         out,
-        "# What each program may do at NATS; k8s/README.md says how to use it. Made by `cargo xtask schema`; do not edit."
+        "# NATS permissions for each component; see k8s/docs/security.md. Generated by `cargo xtask schema`; do not edit."
     )?;
     writeln!(out, "authorization {{")?;
     writeln!(out, "  users = [")?;
@@ -197,7 +199,7 @@ mod tests {
         }
     }
 
-    /// One program gives commands, announces records and changes the stream; each fact is told by the programs whose it is.
+    /// Only the status writer publishes commands and records and changes the stream. Only a fact's owners publish it.
     #[test]
     fn only_their_owners_may_publish() {
         for (subject, expected) in [
@@ -225,7 +227,7 @@ mod tests {
         }
     }
 
-    /// No program hears what others are answered.
+    /// No client can subscribe to another client's replies.
     #[test]
     fn answers_are_heard_by_who_has_asked() {
         for part in &PARTS {

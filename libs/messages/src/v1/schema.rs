@@ -1,4 +1,4 @@
-//! The JSON Schemas of the messages: one a kind, for the whole message with its envelope.
+//! The JSON Schemas of the messages: one for each kind, covering the envelope and the payload.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::message::{EmergencyRecord, GroupRecord};
 use super::names::{EMERGENCY_PREFIX, Kind, RECORDS};
 use super::subject::VERSION;
 
-/// The schemas by file name, relative to `schemas/`. What is committed there must equal this.
+/// The schemas by file name, relative to `schemas/`. The committed files must match.
 pub fn schemas() -> BTreeMap<String, Value> {
     Kind::ALL
         .iter()
@@ -52,13 +52,13 @@ fn schema(kind: Kind) -> Value {
 
 const fn description(kind: Kind) -> &'static str {
     match kind {
-        Kind::Fact => "What a binary has seen or done. A hint until the record takes it in.",
-        Kind::Command => "What a record asks a binary to do. Refused when the record has moved on.",
+        Kind::Fact => "An observation or result that a controller reports. It is only a hint until it is recorded.",
+        Kind::Command => "An action that a record requires of a controller. It is rejected if the record has changed.",
         Kind::Record => "A record that was committed to the group's status.",
     }
 }
 
-/// The domain's enum carries its name beside its data; the message carries it in the type.
+/// The domain enum serialises its name next to its data. On the wire, the name is in `type` instead.
 fn tagged_variants<T: JsonSchema>(kind: Kind, generator: &mut SchemaGenerator) -> Vec<Value> {
     let tagged = T::json_schema(generator).to_value();
     let variants = tagged

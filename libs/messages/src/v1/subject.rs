@@ -1,7 +1,7 @@
 //! Subjects: `bloodraven.v1.<namespace>.<group>.<kind>.<name>`.
 //!
-//! A subject's tokens are divided by dots, and the name of an object may have dots. Namespace and name are therefore
-//! percent-encoded: letters, digits, `-` and `_` stand for themselves, so that nearly every group reads as it is called.
+//! Dots separate a subject's tokens, and an object name may contain dots. The namespace and name are therefore
+//! percent-encoded. Letters, digits, `-` and `_` are not escaped, so most group names appear unchanged.
 
 use bloodraven_types::GroupKey;
 
@@ -13,7 +13,7 @@ pub const VERSION: &str = "v1";
 /// The name of the stream.
 pub const STREAM: &str = "BLOODRAVEN_RUNS";
 
-/// Every subject of this version: what the stream captures.
+/// The wildcard for all subjects of this version, which the stream captures.
 pub const STREAM_SUBJECTS: &str = "bloodraven.v1.>";
 
 /// The two tokens of a group, encoded.
@@ -25,12 +25,12 @@ pub struct GroupTokens {
     pub name: String,
 }
 
-/// Which messages of all groups a program wants.
+/// Selects messages by kind and name, across all groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubjectFilter {
-    /// Their kind.
+    /// The kind to select.
     pub kind: Kind,
-    /// Their name; every name of the kind when absent.
+    /// The name to select. `None` selects every name of the kind.
     pub name: Option<&'static str>,
 }
 
@@ -78,7 +78,7 @@ impl GroupTokens {
     }
 }
 
-/// The subject with wildcards for everything that is said about one group.
+/// The wildcard subject for all messages about one group.
 pub fn group_subjects(group: &GroupKey) -> String {
     let tokens = GroupTokens::of(group);
     format!("bloodraven.{VERSION}.{}.{}.>", tokens.namespace, tokens.name)
@@ -93,10 +93,10 @@ pub(crate) fn message_subject(group: &GroupKey, kind: Kind, name: &str) -> Strin
     )
 }
 
-/// One token that stands for any text; [`decode_token`] gives the text back.
+/// Encodes any text as a single token. [`decode_token`] reverses this.
 pub fn encode_token(text: &str) -> String {
     use std::fmt::Write as _;
-    // A token cannot be empty; a lone percent sign is what no other text encodes to.
+    // A token cannot be empty. No other text encodes to a lone percent sign.
     if text.is_empty() {
         return "%".to_owned();
     }
@@ -112,7 +112,7 @@ pub fn encode_token(text: &str) -> String {
     token
 }
 
-/// The text of a token; absent when [`encode_token`] makes no such token.
+/// Decodes a token. `None` if [`encode_token`] cannot produce it.
 pub fn decode_token(token: &str) -> Option<String> {
     if token == "%" {
         return Some(String::new());
@@ -128,7 +128,7 @@ pub fn decode_token(token: &str) -> Option<String> {
         }
     }
     let text = String::from_utf8(bytes).ok()?;
-    // Only one token stands for a text, so that two subjects never mean one group.
+    // Accept only the canonical encoding, so that two subjects never refer to the same group.
     (encode_token(&text) == token).then_some(text)
 }
 
@@ -138,7 +138,7 @@ mod tests {
 
     use super::*;
 
-    /// An ordinary group's subject reads as the group is called; a name with dots stays one token.
+    /// An ordinary group name appears unchanged in the subject, and a name with dots stays one token.
     #[test]
     fn subjects_read_as_the_group_is_called() {
         let subject = |name| message_subject(&GroupKey::new("default", name), Kind::Fact, "fenced");
@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(SubjectFilter::RECORDS.subject(), "bloodraven.v1.*.*.record.*");
     }
 
-    /// Tokens that the encoding never makes are refused, so that a group has one subject only.
+    /// Non-canonical tokens are rejected, so that a group has only one subject.
     #[test]
     fn foreign_tokens_are_refused() {
         for token in ["", "a.b", "%2e", "%41", "%+1", "%2", "%FF", "a b"] {

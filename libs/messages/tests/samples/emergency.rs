@@ -1,4 +1,4 @@
-//! The messages of an emergency: one of each name, with every field set at least once.
+//! The messages of an emergency failover: one of each name, with every field set at least once.
 
 use bloodraven_messages::v1::Message;
 use bloodraven_types::command::PublishAuthority;
@@ -8,12 +8,12 @@ use bloodraven_types::emergency::{
     RelayDrain, RelayDrained, RelayNotDrained, StopProof, SurveyAnswer, SurveyCandidates, Surveyed, SurveyedSite,
     WriterStopped,
 };
+use bloodraven_types::enums::{
+    EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable,
+};
 use bloodraven_types::fact::Published;
 use bloodraven_types::group::Group;
 use bloodraven_types::record::{DnsPublication, Promotion};
-use bloodraven_types::words::{
-    EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable,
-};
 use bloodraven_types::{
     Command, ConfigDuration, Epoch, Fact, LeaseDuration, LeaseEpoch, Phase, Revision, StepState, Warning,
 };

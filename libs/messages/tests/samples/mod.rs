@@ -13,6 +13,7 @@ use bloodraven_types::command::{
     AwaitCatchUp, DrainSource, FenceSource, ProbeGrant, PromoteTarget, PublishAuthority, RestoreTarget, SyncCache,
     TakeOverCache, UnfenceSource,
 };
+use bloodraven_types::enums::{DeferReason, OnSyncTimeout};
 use bloodraven_types::fact::{
     CacheFailed, CacheOffset, CacheSynced, CacheTakenOver, Cancelled, CaughtUp, Drained, Fenced, Granted, Lagging,
     Promoted, PromotionFailed, PromotionReach, Published, Refused, Requested, StepFailed, TargetRestored,
@@ -27,7 +28,6 @@ use bloodraven_types::record::{
     PlannedFailover, Promotion, Rollback, RollbackTarget, RunResult, Sessions, Settings, Takeover, TakeoverMethod,
 };
 use bloodraven_types::run::RunRef;
-use bloodraven_types::words::{DeferReason, OnSyncTimeout};
 use bloodraven_types::{
     Command, ConfigDuration, Epoch, Fact, GroupKey, ObjectUid, Outcome, Phase, Reason, ResourceVersion, Revision,
     RunId, ServerUuid, StepState, Timestamp, WaitReason, Warning,
@@ -298,7 +298,7 @@ pub(crate) fn group(phase: Phase) -> Group {
             write_lease: WriteLeaseSpec { enabled: false },
             split_brain_policy: SplitBrainPolicySpec::default(),
             replication: bloodraven_types::group::ReplicationSpec::default(),
-            durability: bloodraven_types::words::Durability::Async,
+            durability: bloodraven_types::enums::Durability::Async,
             semi_sync: bloodraven_types::group::SemiSyncSpec::default(),
             clone_timeout: ConfigDuration::seconds(3600),
             connection_drain_timeout: ConfigDuration::seconds(30),

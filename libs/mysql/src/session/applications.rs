@@ -1,4 +1,4 @@
-//! Which sessions of a server do an application's work.
+//! Lists and kills application sessions.
 
 use bloodraven_ports::{ApplicationSession, DatabaseError};
 
@@ -9,10 +9,11 @@ use crate::rows;
 use crate::settle::NO_SUCH_THREAD;
 use crate::statement::{Statement, quoted};
 
-/// Commands that are no application's: replication and clones by other servers from this one, and the server's own threads.
+/// Commands of non-application sessions: replicas and clone recipients reading from this server, and server threads.
 const OTHER_COMMANDS: [&str; 4] = ["Binlog Dump", "Binlog Dump GTID", "Clone", "Daemon"];
 
-/// Users that are no application's: the server's own threads, accounts that it uses itself, and connections that have not logged in yet.
+/// Users of non-application sessions: server threads, internal accounts, and connections that are not yet
+/// authenticated.
 const OTHER_USERS: [&str; 6] = [
     "system user",
     "event_scheduler",
@@ -22,12 +23,14 @@ const OTHER_USERS: [&str; 6] = [
     "mysql.infoschema",
 ];
 
-/// After this many sessions that had closed already, a new list is cheaper than further attempts with the old one.
+/// After this many sessions turn out to be closed already, fetching a new list is cheaper than continuing with the old
+/// one.
 const MAX_CLOSED: usize = 2;
 
 impl MysqlSession {
-    /// Sends one `KILL` per session in a single round trip. The server abandons the batch at the first error and names the session in it,
-    /// so the batch is resumed after that session. The oldest sessions come first, since they are the least likely to have closed.
+    /// Sends one `KILL` per session in a single round trip. The server aborts the batch at the first error, which names
+    /// the session, so the batch is resumed after that session. The oldest sessions come first, because they are the
+    /// least likely to have closed.
     pub(super) async fn kill_batch(&self, sessions: &[ApplicationSession]) -> Result<Vec<u64>, DatabaseError> {
         let mut left: Vec<&ApplicationSession> = sessions.iter().collect();
         let (mut denied, mut closed) = (Vec::new(), 0);
@@ -63,7 +66,7 @@ impl MysqlSession {
             };
             left.drain(..=index);
             if *code == KILL_DENIED {
-                // SYSTEM_USER is a privilege of the account, so its other sessions would cost one refusal each.
+                // `SYSTEM_USER` is a privilege of the account, so killing its other sessions would fail too.
                 denied.push(failed.id);
                 denied.extend(
                     left.extract_if(.., |session| session.user == failed.user)
@@ -76,7 +79,7 @@ impl MysqlSession {
         Ok(denied)
     }
 
-    /// The sessions of applications, the oldest first.
+    /// Lists application sessions, oldest first.
     pub(super) async fn applications(&self) -> Result<Vec<ApplicationSession>, DatabaseError> {
         self.read(
             self.application_sessions_statement(),
@@ -93,9 +96,9 @@ impl MysqlSession {
         .await
     }
 
-    /// The processlist without all that is not an application: every other session counts as one, an administrator's included, since a
-    /// fence stops it too. The guard's run is none either: it lasts as long as its server, and must not be ended. Nor are the sessions
-    /// of the sidecar, whose account is that of the session holding its lock.
+    /// Builds the query for application sessions. Administrators' sessions count too, because a fence also stops their
+    /// writes. The guard's event is excluded: it runs for the lifetime of the server and must not be killed. The
+    /// sidecar's sessions are also excluded; its account is identified by the session that holds the sidecar's lock.
     fn application_sessions_statement(&self) -> Statement {
         let options = &self.connector.options;
         let own_users = [&options.user, &options.replication_user];

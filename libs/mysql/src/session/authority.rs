@@ -1,4 +1,4 @@
-//! Authority over a server's role: a lock that one session has at a time.
+//! The role lock: only the session that holds it may change a server's role.
 
 use std::time::Duration;
 
@@ -10,33 +10,33 @@ use crate::rows::{column, only_row};
 use crate::settle::NO_SUCH_THREAD;
 use crate::statement::{AUTHORITY_LOCK, Statement};
 
-/// How often we look whether a killed session is gone; a look costs 0.1 ms.
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+/// Interval between checks for a killed session. A check takes about 0.1 ms.
+const KILL_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// `ER_KILL_DENIED_ERROR`: the session belongs to an account that ours may not end.
+/// `ER_KILL_DENIED_ERROR`: this account may not kill sessions of the target's account.
 pub(super) const KILL_DENIED: u16 = 1095;
 
 impl MysqlSession {
-    /// Takes the authority lock; another session that holds it is ended.
-    pub(super) async fn take_lock(&self) -> Result<AuthorityTaken, DatabaseError> {
+    /// Acquires the role lock, killing any other session that holds it.
+    pub(super) async fn acquire_role_lock(&self) -> Result<AuthorityTaken, DatabaseError> {
         let deadline = Instant::now() + self.statement_timeout();
         let mut ended = None;
         loop {
-            match self.try_authority().await? {
+            match self.try_role_lock().await? {
                 (true, _) => return Ok(AuthorityTaken { ended }),
-                (false, Some(holder)) if Instant::now() >= deadline => return Err(self.authority_held(holder)),
+                (false, Some(holder)) if Instant::now() >= deadline => return Err(self.lock_held_error(holder)),
                 (false, Some(holder)) => {
-                    self.end_holder(holder, deadline).await?;
+                    self.kill_holder(holder, deadline).await?;
                     ended = Some(holder);
                 }
-                // It was given back between the two looks.
+                // The lock was released between `GET_LOCK` and `IS_USED_LOCK`.
                 (false, None) => {}
             }
         }
     }
 
-    /// Ends a session; one that is gone already is no error.
-    pub(super) async fn end(&self, session: u64) -> Result<(), DatabaseError> {
+    /// Kills a session. Succeeds if the session no longer exists.
+    pub(super) async fn kill_session(&self, session: u64) -> Result<(), DatabaseError> {
         match self.change(&format!("KILL CONNECTION {session}")).await {
             Err(DatabaseError::Refused {
                 code: NO_SUCH_THREAD, ..
@@ -45,8 +45,8 @@ impl MysqlSession {
         }
     }
 
-    /// Takes the authority lock if it is free or ours; else says which session holds it, if one still does.
-    async fn try_authority(&self) -> Result<(bool, Option<u64>), DatabaseError> {
+    /// Tries to acquire the role lock. Returns whether this session holds it, and the ID of the current holder, if any.
+    async fn try_role_lock(&self) -> Result<(bool, Option<u64>), DatabaseError> {
         let statement = Statement::reading(format!(
             "SELECT IF(IS_USED_LOCK('{AUTHORITY_LOCK}') = CONNECTION_ID(), 1, GET_LOCK('{AUTHORITY_LOCK}', 0)) AS taken, \
              IS_USED_LOCK('{AUTHORITY_LOCK}') AS holder"
@@ -59,10 +59,10 @@ impl MysqlSession {
         .await
     }
 
-    /// Ends the holder of the authority lock and waits until it is no longer listed.
-    async fn end_holder(&self, holder: u64, deadline: Instant) -> Result<(), DatabaseError> {
-        match self.end(holder).await {
-            Err(DatabaseError::Refused { code: KILL_DENIED, .. }) => return Err(self.authority_held(holder)),
+    /// Kills the holder of the role lock and waits until it disappears from the process list.
+    async fn kill_holder(&self, holder: u64, deadline: Instant) -> Result<(), DatabaseError> {
+        match self.kill_session(holder).await {
+            Err(DatabaseError::Refused { code: KILL_DENIED, .. }) => return Err(self.lock_held_error(holder)),
             outcome => outcome?,
         }
         loop {
@@ -78,13 +78,13 @@ impl MysqlSession {
                 return Ok(());
             }
             if Instant::now() >= deadline {
-                return Err(self.authority_held(holder));
+                return Err(self.lock_held_error(holder));
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(KILL_POLL_INTERVAL).await;
         }
     }
 
-    fn authority_held(&self, holder: u64) -> DatabaseError {
+    fn lock_held_error(&self, holder: u64) -> DatabaseError {
         DatabaseError::AuthorityHeld {
             site: self.connector.address.site.clone(),
             holder,

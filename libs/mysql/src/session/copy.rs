@@ -1,4 +1,4 @@
-//! Replaces a server's data by a copy of another one's.
+//! Replaces a server's data with a clone of another server.
 
 use std::time::Duration;
 
@@ -13,18 +13,19 @@ use crate::{channel_tls, examine};
 /// The lock that the topology manager holds while it replaces a server's data.
 pub(super) const CLONE_LOCK: &str = "bloodraven.clone";
 
-/// A clone ends by itself, or the topology manager ends it when it takes too long.
-const CLONE_LIMIT: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Effectively unlimited: a clone either completes or is killed by the topology manager when it takes too long.
+const CLONE_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// A large transaction takes longer to undo than any other statement may take.
-const ROLL_BACK: Duration = Duration::from_secs(20);
+/// Timeout for `XA ROLLBACK`. Rolling back a large transaction takes longer than the normal statement timeout.
+const XA_ROLLBACK_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// `ER_RESTART_SERVER_FAILED`: the server has the copy and ends, and no service manager starts it again by itself.
-const NO_RESTART: u16 = 3707;
+/// `ER_RESTART_SERVER_FAILED`: the clone completed and the server shuts down, but no supervisor process restarts it.
+const RESTART_FAILED: u16 = 3707;
 
 impl MysqlSession {
-    /// Shuts applications out and gives up what the server holds, for as long as this session lasts.
-    pub(super) async fn give_up_data(&self) -> Result<(), DatabaseError> {
+    /// Takes the clone lock for the rest of this session, disconnects applications, and marks the server's data as
+    /// discarded.
+    pub(super) async fn prepare_for_clone(&self) -> Result<(), DatabaseError> {
         let lock = Statement::reading(format!("SELECT GET_LOCK('{CLONE_LOCK}', 0) AS taken"));
         let taken: Option<bool> = self
             .read(lock, self.statement_timeout(), |answer| {
@@ -36,10 +37,10 @@ impl MysqlSession {
                 site: self.connector.address.site.clone(),
                 statement: format!("SELECT GET_LOCK('{CLONE_LOCK}', 0)"),
                 code: 0,
-                detail: "another session replaces the server's data".to_owned(),
+                detail: "another session is already cloning into this server".to_owned(),
             });
         }
-        // A replica that runs would go on writing into what is thrown away.
+        // Running replication would keep writing to the data that is about to be discarded.
         self.change("STOP REPLICA").await?;
         self.change("SET GLOBAL read_only = ON, GLOBAL offline_mode = ON")
             .await?;
@@ -48,34 +49,40 @@ impl MysqlSession {
             reclone::GIVEN_UP
         ))
         .await?;
-        self.end_prepared().await
+        self.roll_back_prepared().await
     }
 
-    /// Rolls back XA transactions that are still prepared. They keep the locks of their tables, which a clone has to drop: it would wait for
-    /// them until it is given up.
-    async fn end_prepared(&self) -> Result<(), DatabaseError> {
+    /// Rolls back prepared XA transactions. They hold locks on tables that a clone must drop, so the clone would block
+    /// until it times out.
+    async fn roll_back_prepared(&self) -> Result<(), DatabaseError> {
         let prepared = Statement::reading(examine::PREPARED);
-        match self.read(prepared, self.statement_timeout(), examine::roll_backs).await {
+        match self
+            .read(prepared, self.statement_timeout(), examine::rollback_statements)
+            .await
+        {
             Ok(statements) => {
                 for statement in statements {
-                    self.run_within(Statement::changing(statement), ROLL_BACK).await?;
+                    self.run_within(Statement::changing(statement), XA_ROLLBACK_TIMEOUT)
+                        .await?;
                 }
                 Ok(())
             }
-            // Without the privilege to list them there are none as a rule.
+            // Without the privilege to list prepared transactions, assume the usual case that there are none.
             Err(DatabaseError::Refused { .. }) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    /// Copies the donor's data over its connection, which is protected as a follower's would be.
-    pub(super) async fn copy(&self, donor: &ReplicationSource) -> Result<(), DatabaseError> {
+    /// Clones the donor's data, with the TLS settings that a replication channel would use.
+    pub(super) async fn run_clone(&self, donor: &ReplicationSource) -> Result<(), DatabaseError> {
         let host = self.host(&donor.host, "CLONE INSTANCE")?;
         let options = &self.connector.options;
-        let variables = channel_tls::clone_variables(&options.replication_tls, self.protection().await?.as_ref());
+        let variables = channel_tls::clone_variables(&options.replication_tls, self.read_channel_tls().await?.as_ref());
         let statement = Statement::clone_from(&host, donor.port, options, &variables);
-        match self.run_within(statement, CLONE_LIMIT).await {
-            Err(DatabaseError::Refused { code: NO_RESTART, .. }) => Ok(()),
+        match self.run_within(statement, CLONE_TIMEOUT).await {
+            Err(DatabaseError::Refused {
+                code: RESTART_FAILED, ..
+            }) => Ok(()),
             outcome => outcome.map(drop),
         }
     }

@@ -1,7 +1,7 @@
-//! Transactions that change no data: recognises them in the binary log, and commits empty ones.
+//! Recognizes transactions that change no data in the binary log, and commits empty transactions.
 //!
-//! `FLUSH` and empty transactions are logged with a GTID even under `super_read_only`, and `ANALYZE TABLE` is under `read_only`. So routine
-//! maintenance on a replica leaves errant transactions.
+//! `FLUSH` and empty transactions are logged with a GTID even under `super_read_only`, as is `ANALYZE TABLE` under
+//! `read_only`. Routine maintenance on a replica can therefore leave errant transactions.
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::DatabaseError;
@@ -11,7 +11,7 @@ use crate::blockers::first_word;
 use crate::rows::{Answer, Malformation, column, rows};
 use crate::statement::{Statement, quoted};
 
-/// Events per round trip. This bounds the memory for one answer.
+/// Events per round trip, which bounds the memory for one result set.
 const PAGE: usize = 10_000;
 /// Statements that change no rows and no schema.
 const NO_DATA: [&str; 4] = ["BEGIN", "COMMIT", "FLUSH", "ANALYZE"];
@@ -23,7 +23,7 @@ struct Event {
     info: String,
 }
 
-/// A pass over the binary log that looks for some transactions.
+/// The state of a binary log scan for a set of transactions.
 struct Search {
     /// The transactions that have not been found yet.
     wanted: GtidSet,
@@ -32,7 +32,8 @@ struct Search {
 }
 
 impl MysqlSession {
-    /// Searches the newest file first, and skips the files that `Previous_gtids` shows to have none of the transactions.
+    /// Returns whether the binary log proves that `transactions` change no data. Searches the newest file first, and
+    /// skips files that contain none of the transactions according to `Previous_gtids`.
     pub(super) async fn prove_no_data(&self, transactions: &GtidSet) -> Result<bool, DatabaseError> {
         let names = |answer: &Answer| rows(answer, 0).iter().map(|row| column(row, "Log_name")).collect();
         let list = Statement::reading("SHOW BINARY LOGS");
@@ -52,7 +53,7 @@ impl MysqlSession {
                 return Ok(true);
             }
         }
-        // The rest was purged.
+        // The remaining transactions have been purged.
         Ok(false)
     }
 
@@ -119,7 +120,7 @@ impl Search {
     }
 }
 
-/// The statement of a `Query` event, without the ``use `schema`; `` that the server puts in front.
+/// Returns the statement of a `Query` event, without the ``use `schema`; `` prefix that the server adds.
 fn statement(info: &str) -> &str {
     let Some(rest) = info.strip_prefix("use `") else {
         return info;
@@ -168,7 +169,8 @@ mod tests {
         })
     }
 
-    /// Only maintenance statements and empty transactions count as free of data, and other transactions are ignored.
+    /// Only maintenance statements and empty transactions count as changing no data. Unrelated transactions are
+    /// ignored.
     #[test]
     fn only_maintenance_statements_change_no_data() {
         let others = [("Gtid", "3"), ("Query", "BEGIN"), ("Write_rows", "")];

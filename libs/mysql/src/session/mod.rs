@@ -1,4 +1,4 @@
-//! One pinned session: how it begins, and how its statements are sent.
+//! A session pinned to one connection: its initialization and statement execution.
 //!
 //! ```text
 //! port ──► this, authority, applications, replication, semi_sync, settings, waits, empty_transactions, copy ──► worker
@@ -30,27 +30,27 @@ use crate::statement::{SESSION_LOCK_PREFIX, Statement};
 use crate::version;
 use crate::worker::{Request, Worker, query};
 
-/// One pinned session. Its connection belongs to a task of its own: see the crate's documentation.
+/// A session pinned to one connection. A dedicated task owns the connection; see the crate documentation.
 #[derive(Debug)]
 pub struct MysqlSession {
     connector: Connector,
     identity: SessionIdentity,
     requests: mpsc::Sender<Request>,
-    /// When the last answer to an observation was here.
+    /// When the response to the last observation arrived.
     seen_at: Option<Instant>,
-    /// The server's binary log filters, once they were read.
+    /// The server's binary log filters, cached after the first read.
     binlog_filters: Option<Vec<String>>,
-    /// The first events of the binary log, and `Com_reset` when they were read.
+    /// The value of `Com_reset` and the first binary log events, as last read.
     first_events: (u64, Vec<String>),
 }
 
 impl MysqlSession {
-    /// The server's id of this connection.
+    /// The server's ID for this connection.
     pub const fn connection_id(&self) -> u64 {
         self.identity.connection_id
     }
 
-    /// Prepares a fresh connection until the deadline and gives it to its task: one round trip.
+    /// Initializes a new connection in one round trip, before `deadline`, and hands it to a worker task.
     pub(crate) async fn start(
         connector: Connector,
         mut connection: Conn,
@@ -66,9 +66,9 @@ impl MysqlSession {
         let answer = match tokio::time::timeout_at(deadline, query(&mut connection, &text)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(mysql_async::Error::Server(error))) => {
-                let asked = tokio::time::timeout_at(deadline, version::ask_unsupported(&mut connection)).await;
+                let unsupported = tokio::time::timeout_at(deadline, version::query_unsupported(&mut connection)).await;
                 let (site, statement) = (site(), statement());
-                if let Ok(Some(detail)) = asked {
+                if let Ok(Some(detail)) = unsupported {
                     return Err(DatabaseError::Unsupported { site, detail });
                 }
                 return Err(DatabaseError::Refused {
@@ -125,7 +125,7 @@ impl MysqlSession {
 
     async fn run_within(&self, statement: Statement, timeout: Duration) -> Result<Answer, DatabaseError> {
         let (answer, answered) = oneshot::channel();
-        let changed = statement.changes().then(|| statement.shown().to_owned());
+        let changed = statement.has_side_effects().then(|| statement.shown().to_owned());
         if self
             .requests
             .send(Request {
@@ -136,16 +136,16 @@ impl MysqlSession {
             .await
             .is_err()
         {
-            return Err(self.ended());
+            return Err(self.closed_error());
         }
-        // A task that ends without an answer was stopped in the middle of the statement, by its runtime or by a panic.
+        // If the worker exits without replying, a runtime shutdown or a panic interrupted the statement.
         answered.await.unwrap_or_else(|_no_answer| match changed {
             Some(statement) => Err(DatabaseError::Unsettled {
                 site: self.connector.address.site.clone(),
                 statement,
-                detail: "the task that had sent it was ended".to_owned(),
+                detail: "the task that sent the statement was terminated".to_owned(),
             }),
-            None => Err(self.ended()),
+            None => Err(self.closed_error()),
         })
     }
 
@@ -153,26 +153,26 @@ impl MysqlSession {
         self.run(Statement::changing(text)).await.map(drop)
     }
 
-    /// Sends a statement and reads its answer in the form that is wanted.
+    /// Executes a statement and converts its result with `parse`.
     async fn read<T>(
         &self,
         statement: Statement,
         timeout: Duration,
-        form: impl FnOnce(&Answer) -> Result<T, Malformation> + Send,
+        parse: impl FnOnce(&Answer) -> Result<T, Malformation> + Send,
     ) -> Result<T, DatabaseError> {
         let shown = statement.shown().to_owned();
         let answer = self.run_within(statement, timeout).await?;
-        form(&answer).map_err(|detail| DatabaseError::Malformed {
+        parse(&answer).map_err(|detail| DatabaseError::Malformed {
             site: self.connector.address.site.clone(),
             statement: shown,
             detail,
         })
     }
 
-    fn ended(&self) -> DatabaseError {
+    fn closed_error(&self) -> DatabaseError {
         DatabaseError::Unreachable {
             site: self.connector.address.site.clone(),
-            detail: "the session has ended".to_owned(),
+            detail: "the session is closed".to_owned(),
         }
     }
 
@@ -180,8 +180,8 @@ impl MysqlSession {
         self.connector.options.statement_timeout
     }
 
-    /// Reads a host as the server will. One that is none is refused as the server would refuse it, so that no text that is no host gets into
-    /// a statement.
+    /// Parses a host and checks that it is allowed. An invalid host is reported as if the server had rejected the
+    /// statement, and never becomes part of the SQL text.
     fn host(&self, text: &str, statement: &str) -> Result<Host, DatabaseError> {
         self.connector
             .host(text)
@@ -194,11 +194,11 @@ impl MysqlSession {
     }
 }
 
-/// Which session it is, and what version its server has.
+/// Parses the session's identity and the server's version.
 fn identity(answer: &Answer) -> Result<(SessionIdentity, String), Malformation> {
     let row = only_row(answer, answer.len().saturating_sub(1))?;
     if !column::<Option<bool>>(row, "locked")?.unwrap_or(false) {
-        return Err("the session's own lock is not free".to_owned());
+        return Err("could not acquire the lock that identifies the session".to_owned());
     }
     let identity = SessionIdentity {
         server_uuid: parsed(row, "server_uuid")?,

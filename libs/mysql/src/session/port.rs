@@ -1,4 +1,4 @@
-//! The port's calls as statements, and their answers as the port's types.
+//! Implements [`DatabaseSession`]: maps each call to SQL statements and converts the results to the port's types.
 
 use std::time::Duration;
 
@@ -17,26 +17,27 @@ use super::MysqlSession;
 use super::copy::CLONE_LOCK;
 use crate::blockers::{self, LOCKS, STATEMENTS};
 use crate::examine;
-use crate::guard::{self, EVENTS_ANEW};
+use crate::guard::{self, RESTART_EVENT_SCHEDULER};
 use crate::rows::{self, OBSERVATION, column, only_row, parsed};
 use crate::semi_sync;
 use crate::statement::{AUTHORITY_LOCK, Statement, quoted};
 
-/// How long an idle session is given to show that its server still answers. A false alarm costs one new connection.
+/// Timeout for the liveness check of an idle session. A false alarm costs only a new connection.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the statement that opens a server may be on its way. The write lease counts on this: a sidecar gives the lease of a server that
-/// was not opened back after twice that time.
-const ARRIVES_WITHIN: Duration = Duration::from_secs(5);
-/// What stands for "too late" where a server takes OFF or ON. The server names it in its refusal.
+/// Maximum time for the statement that makes a server writable to reach the server. The write lease depends on this
+/// limit: after twice this time, a sidecar releases the lease of a server that has not become writable.
+const MAX_STATEMENT_TRANSIT: Duration = Duration::from_secs(5);
+/// An invalid value for an ON/OFF variable, used to make a late statement fail. The server's error quotes it.
 const TOO_LATE: u8 = 99;
 
-/// `information_schema.tables` names only those that the account has a right to; this view names all of them with `PROCESS`.
+/// `information_schema.tables` lists only the tables on which the account has privileges. With `PROCESS`,
+/// `innodb_tables` lists all of them.
 const TABLES: &str = "SELECT EXISTS (SELECT 1 FROM information_schema.innodb_tables WHERE name LIKE '%/%' \
      AND SUBSTRING_INDEX(name, '/', 1) NOT IN ('mysql', 'sys', 'bloodraven')) AS has_tables";
 
 /// `ER_LOCK_WAIT_TIMEOUT`.
-const LOCK_WAIT: u16 = 1205;
+const LOCK_WAIT_TIMEOUT_ERROR: u16 = 1205;
 
 impl DatabaseSession for MysqlSession {
     fn address(&self) -> &ServerAddress {
@@ -84,8 +85,7 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn guard(&mut self) -> Result<GuardObservation, DatabaseError> {
-        let statement =
-            Statement::reading(guard::observation()).shown_as("SELECT what the guard of the write lease does");
+        let statement = Statement::reading(guard::observation()).shown_as("SELECT the state of the write lease guard");
         self.read(statement, self.statement_timeout(), |answer| {
             let row = only_row(answer, 0)?;
             Ok(GuardObservation {
@@ -99,7 +99,7 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn take_authority(&mut self) -> Result<AuthorityTaken, DatabaseError> {
-        self.take_lock().await
+        self.acquire_role_lock().await
     }
 
     async fn release_authority(&mut self) -> Result<(), DatabaseError> {
@@ -111,23 +111,30 @@ impl DatabaseSession for MysqlSession {
     async fn set_super_read_only(&mut self) -> Result<(), DatabaseError> {
         const FENCE: &str = "SET GLOBAL super_read_only = ON";
         let refused = match self.change(FENCE).await {
-            Err(error @ DatabaseError::Refused { code: LOCK_WAIT, .. }) => error,
+            Err(
+                error @ DatabaseError::Refused {
+                    code: LOCK_WAIT_TIMEOUT_ERROR,
+                    ..
+                },
+            ) => error,
             outcome => return outcome,
         };
-        if !self.events_hold_fence_up().await? {
+        if !self.is_fence_blocked_by_scheduler().await? {
             return Err(refused);
         }
-        tracing::warn!(site = %self.connector.address.site, "the event scheduler waits behind a lock and holds the fence up; it begins anew");
-        self.change(&format!("{EVENTS_ANEW} {FENCE}")).await
+        tracing::warn!(site = %self.connector.address.site, "the event scheduler is waiting for a lock and blocks the fence; restarting the scheduler");
+        self.change(&format!("{RESTART_EVENT_SCHEDULER} {FENCE}")).await
     }
 
     async fn open_for_writes(&mut self) -> Result<(), DatabaseError> {
-        // Before 8.0.28 `read_only=OFF` alone opens the server too, but leaves out the event scheduler, which has ended while it was read-only.
+        // Before 8.0.28, `read_only=OFF` alone also makes the server writable, but does not restart the event
+        // scheduler, which stopped while the server was read-only.
         //
-        // A fence may have shut applications out and not let them in again. Only a copy of another server's data needs them shut out.
+        // A fence may have left `offline_mode` on. It needs to stay on only during a clone.
         //
-        // A network that was cut brings a statement minutes after its sender has given up, when another site may have been opened. One that
-        // comes late has a value that `offline_mode` does not take, and a `SET` that is refused in one part changes nothing.
+        // After a network partition, a statement can arrive minutes after its sender timed out, when another site may
+        // already be writable. A late statement therefore assigns `offline_mode` an invalid value, and a `SET` with one
+        // invalid assignment changes nothing.
         let seen_at = match self.seen_at {
             Some(seen_at) => seen_at,
             None => {
@@ -135,10 +142,10 @@ impl DatabaseSession for MysqlSession {
                 Instant::now()
             }
         };
-        let in_time = (seen_at.elapsed() + ARRIVES_WITHIN).as_micros();
+        let max_age = (seen_at.elapsed() + MAX_STATEMENT_TRANSIT).as_micros();
         self.change(&format!(
             "SET GLOBAL super_read_only = OFF, GLOBAL read_only = OFF, \
-             GLOBAL offline_mode = IF(TIMESTAMPDIFF(MICROSECOND, @bloodraven_seen, UTC_TIMESTAMP(6)) > {in_time}, {TOO_LATE}, \
+             GLOBAL offline_mode = IF(TIMESTAMPDIFF(MICROSECOND, @bloodraven_seen, UTC_TIMESTAMP(6)) > {max_age}, {TOO_LATE}, \
              @@GLOBAL.offline_mode AND IS_USED_LOCK('{CLONE_LOCK}') IS NOT NULL)"
         ))
         .await
@@ -149,7 +156,7 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn kill(&mut self, session: u64) -> Result<(), DatabaseError> {
-        self.end(session).await
+        self.kill_session(session).await
     }
 
     async fn kill_all(&mut self, sessions: &[ApplicationSession]) -> Result<Vec<u64>, DatabaseError> {
@@ -189,12 +196,13 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn set_source_delay(&mut self, seconds: u64) -> Result<(), DatabaseError> {
-        self.delay(seconds).await
+        self.set_delay(seconds).await
     }
 
     async fn fence_blockers(&mut self, longer_than: Duration) -> Result<Vec<BlockingSession>, DatabaseError> {
-        let statement = Statement::reading(format!("{STATEMENTS}; {LOCKS}"))
-            .shown_as("SELECT what a fence would wait for FROM information_schema.processlist and metadata_locks");
+        let statement = Statement::reading(format!("{STATEMENTS}; {LOCKS}")).shown_as(
+            "SELECT sessions that would block a fence FROM information_schema.processlist and metadata_locks",
+        );
         self.read(statement, self.statement_timeout(), |answer| {
             blockers::blockers(answer, longer_than)
         })
@@ -205,7 +213,7 @@ impl DatabaseSession for MysqlSession {
         let statement = Statement::reading(examine::PREPARED);
         match self.read(statement, self.statement_timeout(), examine::prepared).await {
             Ok(prepared) => Ok(Some(prepared)),
-            // It takes a privilege of its own; the examination says so.
+            // `XA RECOVER` needs its own privilege. The examination reports that it is missing.
             Err(DatabaseError::Refused { .. }) => Ok(None),
             Err(error) => Err(error),
         }
@@ -213,7 +221,8 @@ impl DatabaseSession for MysqlSession {
 
     async fn examine(&mut self) -> Result<ServerExamination, DatabaseError> {
         let prepared = self.prepared().await?;
-        let statement = Statement::reading(examine::statement()).shown_as("SELECT what a planned failover may meet");
+        let statement = Statement::reading(examine::statement())
+            .shown_as("SELECT the server state for the planned failover pre-checks");
         self.read(statement, self.statement_timeout(), |answer| {
             examine::examination(answer, prepared)
         })
@@ -223,21 +232,24 @@ impl DatabaseSession for MysqlSession {
     async fn semi_sync(&mut self) -> Result<SemiSync, DatabaseError> {
         let statement = Statement::reading(semi_sync::STATEMENT);
         self.read(statement, self.statement_timeout(), |answer| {
-            semi_sync::both(answer.first(), answer.get(1))
+            semi_sync::parse_state(answer.first(), answer.get(1))
         })
         .await
     }
 
     async fn protect_commits(&mut self, wait_count: u32) -> Result<(), DatabaseError> {
-        self.set_semi_sync(&semi_sync::protecting(wait_count)).await
+        self.set_semi_sync(&semi_sync::enable_source_statement(wait_count))
+            .await
     }
 
     async fn set_semi_sync_source(&mut self, enabled: bool) -> Result<(), DatabaseError> {
-        self.switch("rpl_semi_sync_source_enabled", enabled).await
+        self.set_semi_sync_enabled("rpl_semi_sync_source_enabled", enabled)
+            .await
     }
 
     async fn set_semi_sync_replica(&mut self, enabled: bool) -> Result<(), DatabaseError> {
-        self.switch("rpl_semi_sync_replica_enabled", enabled).await
+        self.set_semi_sync_enabled("rpl_semi_sync_replica_enabled", enabled)
+            .await
     }
 
     async fn fence_unacknowledged(&mut self) -> Result<(), DatabaseError> {
@@ -245,7 +257,7 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn wait_for_executed(&mut self, gtid_set: &str, timeout: Duration) -> Result<bool, DatabaseError> {
-        // The server takes zero for no limit.
+        // The server treats a timeout of zero as unlimited.
         let seconds = timeout.max(Duration::from_millis(1)).as_secs_f64();
         let statement = Statement::reading(format!(
             "SELECT WAIT_FOR_EXECUTED_GTID_SET({}, {seconds:.3}) AS timed_out",
@@ -268,15 +280,15 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn end_waiting_appliers(&mut self) -> Result<(), DatabaseError> {
-        self.end_appliers().await
+        self.kill_waiting_appliers().await
     }
 
     async fn receive_from(&mut self, source: &ReplicationSource) -> Result<(), DatabaseError> {
-        self.receive(source).await
+        self.start_receiving_from(source).await
     }
 
     async fn channel_tls(&mut self) -> Result<Option<ChannelTls>, DatabaseError> {
-        self.protection().await
+        self.read_channel_tls().await
     }
 
     async fn reset_replica_all(&mut self) -> Result<(), DatabaseError> {
@@ -284,11 +296,11 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn change_source(&mut self, source: &ReplicationSource) -> Result<(), DatabaseError> {
-        self.follow(source).await
+        self.replicate_from(source).await
     }
 
     async fn apply_relay_log(&mut self, drop_delay: bool) -> Result<(), DatabaseError> {
-        self.apply(drop_delay).await
+        self.start_applier(drop_delay).await
     }
 
     async fn stop_receiver(&mut self) -> Result<(), DatabaseError> {
@@ -317,11 +329,11 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn shut_for_clone(&mut self) -> Result<(), DatabaseError> {
-        self.give_up_data().await
+        self.prepare_for_clone().await
     }
 
     async fn clone_from(&mut self, donor: &ReplicationSource) -> Result<(), DatabaseError> {
-        self.copy(donor).await
+        self.run_clone(donor).await
     }
 
     async fn let_in(&mut self) -> Result<(), DatabaseError> {
@@ -330,8 +342,9 @@ impl DatabaseSession for MysqlSession {
 }
 
 impl MysqlSession {
-    /// Whether the event scheduler waits for a lock: behind that of a backup it holds one on the whole server, which a fence waits for.
-    async fn events_hold_fence_up(&self) -> Result<bool, DatabaseError> {
+    /// Whether the event scheduler is waiting for a lock. While it waits behind a backup lock, it holds a global lock
+    /// that blocks a fence.
+    async fn is_fence_blocked_by_scheduler(&self) -> Result<bool, DatabaseError> {
         let statement = Statement::reading(
             "SELECT EXISTS (SELECT 1 FROM information_schema.processlist WHERE user = 'event_scheduler' AND state LIKE 'Waiting for%lock') AS wait",
         );

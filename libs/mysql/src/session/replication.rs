@@ -1,4 +1,5 @@
-//! Where a server replicates from. Every `CHANGE REPLICATION SOURCE TO` of the controllers goes through [`MysqlSession::change_channel`].
+//! Configures a server's replication source. Every `CHANGE REPLICATION SOURCE TO` that the controllers send goes
+//! through [`MysqlSession::change_channel`].
 
 use bloodraven_ports::{DatabaseError, ReplicationSource};
 use bloodraven_types::tls::ChannelTls;
@@ -15,26 +16,28 @@ impl MysqlSession {
         self.run(Statement::change_source(change)).await.map(drop)
     }
 
-    /// How the connection to the source is protected; nothing without a source.
-    pub(super) async fn protection(&self) -> Result<Option<ChannelTls>, DatabaseError> {
+    /// Reads the TLS settings of the replication channel, or `None` if the server has no source.
+    pub(super) async fn read_channel_tls(&self) -> Result<Option<ChannelTls>, DatabaseError> {
         let channels = Statement::reading(rows::CHANNELS);
         self.read(channels, self.statement_timeout(), channel_tls::read).await
     }
 
-    /// Follows another server with our account, and with what protects its connection now or is configured for that.
-    pub(super) async fn follow(&self, source: &ReplicationSource) -> Result<(), DatabaseError> {
+    /// Points the server at `source` with the replication account, and with the channel's current or configured TLS
+    /// settings.
+    pub(super) async fn replicate_from(&self, source: &ReplicationSource) -> Result<(), DatabaseError> {
         let host = self.host(&source.host, CHANGE)?;
         let options = &self.connector.options;
         let known = |answer: &Answer| Ok((channel_tls::read(answer)?, rows::lost_relay_log(answer)?));
         let channels = Statement::reading(rows::CHANNELS);
-        let (protection, lost_relay_log) = self.read(channels, self.statement_timeout(), known).await?;
+        let (current_tls, lost_relay_log) = self.read(channels, self.statement_timeout(), known).await?;
         if let Some(delay) = lost_relay_log {
-            // It would start with no source, whatever that is. What is left of the log goes with any change of the source.
-            tracing::warn!(site = %self.connector.address.site, "the server has lost its relay log, as a crash may leave it; replication begins with another one");
+            // Without a reset, replication would not start from any source. The reset costs nothing: changing the
+            // source discards the remaining relay logs anyway.
+            tracing::warn!(site = %self.connector.address.site, "the server has lost its relay log, possibly in a crash; resetting replication to start a new one");
             self.change("RESET REPLICA").await?;
             self.change_channel(SourceChange::Delay(delay)).await?;
         }
-        let tls = channel_tls::options(&options.replication_tls, protection.as_ref());
+        let tls = channel_tls::options(&options.replication_tls, current_tls.as_ref());
         self.change_channel(SourceChange::Source {
             host: &host,
             port: source.port,
@@ -44,8 +47,8 @@ impl MysqlSession {
         .await
     }
 
-    /// Receives from another server; everything else stays.
-    pub(super) async fn receive(&self, source: &ReplicationSource) -> Result<(), DatabaseError> {
+    /// Starts receiving from `source`, keeping all other channel settings.
+    pub(super) async fn start_receiving_from(&self, source: &ReplicationSource) -> Result<(), DatabaseError> {
         let host = self.host(&source.host, CHANGE)?;
         let port = source.port;
         self.change_channel(SourceChange::Address { host: &host, port }).await?;
@@ -53,14 +56,14 @@ impl MysqlSession {
     }
 
     /// Sets `SOURCE_DELAY`; the applier must be stopped.
-    pub(super) async fn delay(&self, seconds: u64) -> Result<(), DatabaseError> {
+    pub(super) async fn set_delay(&self, seconds: u64) -> Result<(), DatabaseError> {
         self.change_channel(SourceChange::Delay(seconds)).await
     }
 
-    /// Applies what was received, without a delay when that is asked for.
-    pub(super) async fn apply(&self, drop_delay: bool) -> Result<(), DatabaseError> {
+    /// Starts applying the relay log, first removing the replication delay if `drop_delay` is set.
+    pub(super) async fn start_applier(&self, drop_delay: bool) -> Result<(), DatabaseError> {
         if drop_delay {
-            // While one thread runs, a change of the other's options leaves the relay logs alone.
+            // The server keeps the relay logs across a change of options only while one of the two threads is running.
             self.change("START REPLICA IO_THREAD").await?;
             self.change("STOP REPLICA SQL_THREAD").await?;
             self.change_channel(SourceChange::Delay(0)).await?;
@@ -68,8 +71,8 @@ impl MysqlSession {
         self.change("START REPLICA SQL_THREAD").await
     }
 
-    /// Ends appliers that have the beginning of a transaction only.
-    pub(super) async fn end_appliers(&self) -> Result<(), DatabaseError> {
+    /// Kills appliers that are waiting for the rest of a partly received transaction.
+    pub(super) async fn kill_waiting_appliers(&self) -> Result<(), DatabaseError> {
         const WAITING: &str = "SELECT id AS id FROM information_schema.processlist \
                                WHERE user = 'system user' AND state LIKE '%has read all relay log%'";
         let ids = |answer: &Answer| {
@@ -82,7 +85,7 @@ impl MysqlSession {
             .read(Statement::reading(WAITING), self.statement_timeout(), ids)
             .await?;
         for applier in waiting {
-            self.end(applier).await?;
+            self.kill_session(applier).await?;
         }
         Ok(())
     }

@@ -1,26 +1,27 @@
-//! Switches semi-sync replication, by the names that the server's plugins have.
+//! Enables and disables semi-sync replication, using the variable names of whichever plugins the server has loaded.
 
 use bloodraven_ports::DatabaseError;
 
 use super::MysqlSession;
 use crate::semi_sync;
 
-/// `ER_UNKNOWN_SYSTEM_VARIABLE`: the plugin that has it is not loaded.
+/// `ER_UNKNOWN_SYSTEM_VARIABLE`: the plugin that defines the variable is not loaded.
 const UNKNOWN_VARIABLE: u16 = 1193;
 
 impl MysqlSession {
-    /// Sets variables of semi-sync; a server that does not know them is given their names before 8.0.26, which the old plugins keep.
+    /// Sets semi-sync variables. If the server does not know them, retries with the pre-8.0.26 names of the old
+    /// plugins.
     pub(super) async fn set_semi_sync(&self, text: &str) -> Result<(), DatabaseError> {
         match self.change(text).await {
             Err(DatabaseError::Refused {
                 code: UNKNOWN_VARIABLE, ..
-            }) => self.change(&semi_sync::in_old_names(text)).await,
+            }) => self.change(&semi_sync::with_legacy_names(text)).await,
             outcome => outcome,
         }
     }
 
-    /// Switches a side of semi-sync; where its plugin is not loaded there is nothing to switch.
-    pub(super) async fn switch(&self, variable: &str, enabled: bool) -> Result<(), DatabaseError> {
+    /// Enables or disables the source or replica side of semi-sync. Does nothing if that plugin is not loaded.
+    pub(super) async fn set_semi_sync_enabled(&self, variable: &str, enabled: bool) -> Result<(), DatabaseError> {
         let value = if enabled { "ON" } else { "OFF" };
         match self.set_semi_sync(&format!("SET GLOBAL {variable} = {value}")).await {
             Err(DatabaseError::Refused {
@@ -30,12 +31,12 @@ impl MysqlSession {
         }
     }
 
-    /// Cuts clients off, ends their waits for acknowledgements and fences, in one statement.
+    /// Disconnects clients, releases commits that wait for acknowledgements, and fences the server, in one statement.
     pub(super) async fn fence_without_acknowledgements(&self) -> Result<(), DatabaseError> {
         let outcome = self.set_semi_sync(semi_sync::FENCE).await;
         if matches!(outcome, Err(DatabaseError::Refused { .. })) {
-            // Something else is in its way. Clients are let in again, and their commits wait for acknowledgements as before.
-            self.switch("rpl_semi_sync_source_enabled", true).await?;
+            // Something else blocks the fence. Let clients reconnect, and make commits wait for acknowledgements again.
+            self.set_semi_sync_enabled("rpl_semi_sync_source_enabled", true).await?;
             self.change("SET GLOBAL offline_mode = OFF").await?;
         }
         outcome

@@ -1,4 +1,4 @@
-//! Reads the settings that decide whether a server holds and forwards all data.
+//! Reads the settings that determine whether a server stores and replicates all data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -16,8 +16,8 @@ const CHANNELS: &str = "SHOW REPLICA STATUS; SELECT a.channel_name AS name, a.pr
      FROM performance_schema.replication_applier_configuration a \
      JOIN performance_schema.replication_connection_configuration c USING (channel_name)";
 
-/// Follows [`CHANNELS`] in the same round trip. The table of global filters is empty when the performance schema is off. Then a filter shows
-/// only in `SHOW REPLICA STATUS`, which has no row on a primary.
+/// Sent after [`CHANNELS`] in the same round trip. If the Performance Schema is disabled, the table of global filters
+/// is empty. A filter then appears only in `SHOW REPLICA STATUS`, which returns no row on a primary.
 const SERVER: &str = "SHOW GLOBAL VARIABLES WHERE variable_name IN ('server_id', 'log_bin', 'log_replica_updates', 'binlog_format', \
      'binlog_error_action', 'init_connect', 'init_replica', 'replica_skip_errors', 'replica_exec_mode', 'replica_type_conversions', \
      'sql_replica_skip_counter', 'lower_case_table_names', 'event_scheduler', 'transaction_read_only', 'innodb_read_only', \
@@ -26,7 +26,7 @@ const SERVER: &str = "SHOW GLOBAL VARIABLES WHERE variable_name IN ('server_id',
      SELECT filter_name AS name, filter_rule AS rule FROM performance_schema.replication_applier_global_filters WHERE filter_rule <> ''; \
      SHOW GLOBAL STATUS LIKE 'Com_reset'; SELECT @@GLOBAL.gtid_purged AS purged";
 
-/// Enough events to include the first transaction, whose `xid` sets one history apart from another.
+/// Enough events to include the first transaction, whose `xid` distinguishes one history from another.
 const FIRST_EVENTS: usize = 12;
 
 /// The columns of `SHOW REPLICA STATUS` that hold filters.
@@ -58,7 +58,7 @@ impl MysqlSession {
         Ok(settings)
     }
 
-    /// An event can be large, so a complete list is read again only after a `RESET` statement.
+    /// Reads the first binary log events. An event can be large, so a complete list is cached until the next `RESET`.
     async fn read_first_events(&mut self, reset_count: u64) -> Result<Vec<String>, DatabaseError> {
         let (read_at, known) = &self.first_events;
         if *read_at == reset_count && known.len() >= FIRST_EVENTS {
@@ -66,7 +66,7 @@ impl MysqlSession {
         }
         let statement = Statement::reading(format!("SHOW BINLOG EVENTS LIMIT {FIRST_EVENTS}"));
         let events = match self.read(statement, self.statement_timeout(), first_events).await {
-            // Without a binary log, or the privilege to read it, a reset shows only in the GTID set.
+            // Without a binary log, or the privilege to read it, a reset is visible only in the GTID set.
             Err(DatabaseError::Refused { .. }) => Vec::new(),
             events => events?,
         };
@@ -74,16 +74,16 @@ impl MysqlSession {
         Ok(events)
     }
 
-    /// Binary log filters are startup options, so one read per session is enough. The statement waits for the binary log's mutex, which a
-    /// commit holds for as long as the disk is full.
+    /// Binary log filters are startup options, so one read per session is enough. The statement waits for the binary
+    /// log's mutex, which a commit holds for as long as the disk is full.
     async fn read_binlog_filters(&mut self) -> Result<Vec<String>, DatabaseError> {
         if let Some(filters) = &self.binlog_filters {
             return Ok(filters.clone());
         }
-        let ask = |text| self.read(Statement::reading(text), self.statement_timeout(), binlog_filters);
-        let filters = match ask("SHOW BINARY LOG STATUS").await {
+        let query = |text| self.read(Statement::reading(text), self.statement_timeout(), binlog_filters);
+        let filters = match query("SHOW BINARY LOG STATUS").await {
             // The statement was renamed in MySQL 8.2.
-            Err(DatabaseError::Refused { code: PARSE_ERROR, .. }) => ask("SHOW MASTER STATUS").await,
+            Err(DatabaseError::Refused { code: PARSE_ERROR, .. }) => query("SHOW MASTER STATUS").await,
             answer => answer,
         }?;
         Ok(self.binlog_filters.insert(filters).clone())
@@ -145,7 +145,8 @@ fn options(row: &Row) -> Result<Vec<String>, Malformation> {
     Ok(options.into_iter().flatten().collect())
 }
 
-/// Each event by its position and a digest, since its text may hold a password hash or the application's data.
+/// Identifies each event by its position and a digest, because its text may contain a password hash or application
+/// data.
 fn first_events(answer: &Answer) -> Result<Vec<String>, Malformation> {
     let event = |row: &Row| {
         let digest = BuildHasherDefault::<DefaultHasher>::default().hash_one(column::<Vec<u8>>(row, "Info")?);
@@ -172,7 +173,7 @@ fn binlog_filters(answer: &Answer) -> Result<Vec<String>, Malformation> {
     Ok(filters)
 }
 
-/// A text column; empty for NULL.
+/// Reads a text column, mapping NULL to an empty string.
 fn text(row: &Row, name: &str) -> Result<String, Malformation> {
     column::<Option<String>>(row, name).map(Option::unwrap_or_default)
 }

@@ -1,8 +1,9 @@
-//! Finds commits and replication appliers that wait.
+//! Finds blocked commits and blocked replication appliers.
 //!
-//! Measured on MySQL 9.7: when the binary log's disk is full, every commit stays in the state `waiting for handler commit` and no error is
-//! returned. The server names the cause only in its error log. A semi-sync source waits for the acknowledgement of a transaction even if it
-//! did not send it because the replica already had its GTID.
+//! Measured on MySQL 9.7: when the binary log's disk is full, every commit stays in the state
+//! `waiting for handler commit` and no error is returned. The server reports the cause only in its error log. A
+//! semi-sync source waits for the acknowledgement of a transaction even if it did not send the transaction because the
+//! replica already had its GTID.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::rows::{Answer, Malformation, column, only_row, rows};
 use crate::semi_sync;
 use crate::statement::Statement;
 
-/// The `time` of an applier is its lag, so it is not compared.
+/// Finds a blocked commit. Appliers are exempt from the `time` threshold, because their `time` is the replication lag.
 const WAITING_COMMIT: &str = "SELECT id AS id, state LIKE '%semi-sync ACK%' AS acknowledgement, state LIKE '%lock' AS global_lock \
      FROM information_schema.processlist WHERE user <> 'event_scheduler' AND (time >= 1 OR user = 'system user') \
      AND (state LIKE '%semi-sync ACK%' OR state IN ('waiting for handler commit', 'Waiting for disk space') \
@@ -24,7 +25,8 @@ const WAITING_COMMIT: &str = "SELECT id AS id, state LIKE '%semi-sync ACK%' AS a
 const LARGEST_COMMIT: &str = "SELECT COALESCE(MAX(t.trx_rows_modified), 0) AS changed FROM information_schema.innodb_trx t \
      JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id WHERE p.state = 'waiting for handler commit'";
 
-/// The applier's wait, and the sessions that hold the metadata lock or row lock. The second result is empty without the performance schema.
+/// Finds the applier's lock wait and the sessions that hold the metadata lock or row lock. The second result set is
+/// empty if the Performance Schema is disabled.
 const APPLIER_WAIT: &str = "SELECT IF(p.state LIKE 'Waiting for%lock', p.state, 'Waiting for a row lock') AS state \
      FROM information_schema.processlist p WHERE p.user = 'system user' AND (p.state LIKE 'Waiting for%lock' \
      OR p.id IN (SELECT trx_mysql_thread_id FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT')) LIMIT 1; \
@@ -37,7 +39,8 @@ const APPLIER_WAIT: &str = "SELECT IF(p.state LIKE 'Waiting for%lock', p.state, 
      JOIN performance_schema.threads holder ON holder.thread_id = waits.holding \
      WHERE waiter.name REGEXP '/(replica|slave)_(sql|worker)$' AND holder.processlist_id IS NOT NULL";
 
-/// The statements that wait for a table, and the sessions that hold it. The second result is empty without the performance schema.
+/// Finds the statements that wait for a table's metadata lock, and the sessions that hold the lock. The second result
+/// set is empty if the Performance Schema is disabled.
 const TABLE_WAITS: &str = "SELECT id AS id, time AS seconds FROM information_schema.processlist WHERE state = 'Waiting for table metadata lock'; \
      SELECT holder.processlist_id AS id FROM performance_schema.metadata_locks w JOIN performance_schema.metadata_locks h \
      ON h.object_type = w.object_type AND h.object_schema = w.object_schema AND h.object_name = w.object_name \
@@ -76,7 +79,7 @@ impl MysqlSession {
         );
         let statement = Statement::reading(text).shown_as("SELECT the commits that wait");
         let mut activity = self.read(statement, self.statement_timeout(), commit_activity).await?;
-        // Reading `innodb_trx` takes InnoDB's lock system latch, so a healthy server is spared it.
+        // Reading `innodb_trx` takes InnoDB's lock system latch, so skip the query on a healthy server.
         if activity
             .waiting
             .as_ref()
@@ -115,11 +118,11 @@ fn commit_activity(answer: &Answer) -> Result<CommitActivity, Malformation> {
     activity.gtid_executed = column(only_row(answer, 1)?, "gtid_executed")?;
     activity.in_progress =
         without_owners(&column::<Option<String>>(only_row(answer, 1)?, "gtid_owned")?.unwrap_or_default());
-    activity.semi_sync = semi_sync::both(answer.get(2), answer.get(3))?.source;
+    activity.semi_sync = semi_sync::parse_state(answer.get(2), answer.get(3))?.source;
     Ok(activity)
 }
 
-/// `gtid_owned` has a thread id after each transaction number: `uuid:7#12:8#13`.
+/// Strips the thread ID that `gtid_owned` appends to each transaction number, as in `uuid:7#12:8#13`.
 fn without_owners(owned: &str) -> String {
     let mut parts = owned.split('#');
     let first = parts.next().unwrap_or_default().to_owned();

@@ -1,4 +1,4 @@
-//! Authority over a server's role belongs to one session at a time.
+//! Only one session at a time holds a server's role lock.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use crate::fixture::{SOURCE, address, eventually, is_listed, one_server, options, read_only, root, session};
 
-/// A session that holds the authority and stalls is ended by the next one; when it wakes up its statement fails and the
-/// role stays as it was; `spec: X-AUTH-01`.
+/// The next holder kills a stalled holder of the role lock, whose later statement fails without changing the role;
+/// `spec: X-AUTH-01`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stalled_holder_cannot_change_a_role() {
     let lab = one_server("authority").await;
@@ -19,11 +19,11 @@ async fn a_stalled_holder_cannot_change_a_role() {
     let mut stalled = session(&lab, SOURCE).await;
     assert_eq!(stalled.take_authority().await.unwrap().ended, None);
     stalled.set_super_read_only().await.unwrap();
-    // As each program does before it opens a server.
+    // Every controller observes a server before making it writable.
     stalled.observe().await.unwrap();
     let stalled_id = stalled.connection_id();
 
-    // Here the old holder sleeps, and another program is given the claim.
+    // The old holder stalls here, and another controller gets the claim.
     let mut next = session(&lab, SOURCE).await;
     let taken = next.take_authority().await.unwrap();
 
@@ -38,14 +38,14 @@ async fn a_stalled_holder_cannot_change_a_role() {
         "{later_still:?}"
     );
     assert_eq!(read_only(&mut admin).await, (true, true));
-    // The new holder was not hurt by the old one's end.
+    // Killing the old holder did not affect the new one.
     assert_eq!(next.take_authority().await.unwrap().ended, None);
     next.open_for_writes().await.unwrap();
     assert_eq!(read_only(&mut admin).await, (false, false));
 }
 
-/// A network that was cut delivers the statement that opens a server long after its sender has given up, when another site may take the
-/// writes: it changes nothing any more; `spec: PF-PRO-02`.
+/// A statement that makes a server writable has no effect if a healed partition delivers it long after its sender timed
+/// out, when another site may be the primary; `spec: PF-PRO-02`.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_opening_that_comes_late_opens_nothing() {
     let lab = one_server("late-opening").await;
@@ -78,7 +78,7 @@ async fn an_opening_that_comes_late_opens_nothing() {
     assert_eq!(read_only(&mut admin).await, (true, true));
 }
 
-/// Authority that was given back, even if it was taken twice, or whose session was closed, is free.
+/// The role lock is free after one release, even if it was taken twice, and after its session closes.
 #[tokio::test(flavor = "multi_thread")]
 async fn authority_is_given_back() {
     let lab = one_server("authority-back").await;
@@ -97,12 +97,12 @@ async fn authority_is_given_back() {
     first.release_authority().await.unwrap();
 }
 
-/// A holder that may not be ended keeps the authority, and the caller learns who it is.
+/// A holder that may not be killed keeps the role lock, and the error identifies it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_that_may_not_be_ended_keeps_the_authority() {
     let lab = one_server("authority-held").await;
     let mut admin = root(&lab, SOURCE).await;
-    // The account `root` has SYSTEM_USER, and ours has not.
+    // `root` has SYSTEM_USER, and the controllers' account does not.
     let taken: Option<u8> = admin
         .query_first("SELECT GET_LOCK('bloodraven.authority', 0)")
         .await
@@ -118,7 +118,7 @@ async fn a_holder_that_may_not_be_ended_keeps_the_authority() {
             holder
         })
     );
-    // The session itself is none the worse.
+    // The session is still usable.
     session.observe().await.unwrap();
     admin
         .query_drop("DO RELEASE_LOCK('bloodraven.authority')")

@@ -1,4 +1,4 @@
-//! What a fence would wait for is named beforehand.
+//! Sessions that would block a fence are identified in advance.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use crate::fixture::{
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A long UPDATE is named by its session; it refuses the fence and leaves the server writable; once it is killed the fence
-/// holds at once; `spec: X-PRE-01` in part, `report: B16`.
+/// A long `UPDATE` is reported with its session and makes the fence fail, leaving the server writable, until it is
+/// killed; `spec: X-PRE-01` in part, `report: B16`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_update_is_named_and_can_be_ended() {
     let lab = one_server("blockers-update").await;
@@ -46,8 +46,8 @@ async fn a_long_update_is_named_and_can_be_ended() {
     session.set_super_read_only().await.unwrap();
 }
 
-/// Locks of a session that does nothing are named, with the session, where the performance schema is on; the processlist
-/// alone does not show them; `spec: X-PRE-01` in part, `report: B24`.
+/// With the performance schema on, locks of idle sessions, which the processlist does not show, are reported with their
+/// session; `spec: X-PRE-01` in part, `report: B24`.
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_of_idle_sessions_are_named() {
     let lab = one_server_with_performance_schema("blockers-locks").await;
@@ -91,7 +91,7 @@ async fn locks_of_idle_sessions_are_named() {
     assert_eq!(session.fence_blockers(Duration::ZERO).await.unwrap(), []);
 }
 
-/// Waits until the server lists a session as idle: it lists a statement for a moment after the client has its answer.
+/// Waits until the server lists a session as idle. A statement stays listed briefly after the client has its response.
 async fn is_idle(lab: &Lab, session: &Conn) {
     let mut admin = root(lab, SOURCE).await;
     let query = "SELECT id FROM information_schema.processlist WHERE id = ? AND command = 'Sleep'";
@@ -102,8 +102,8 @@ async fn is_idle(lab: &Lab, session: &Conn) {
     .await;
 }
 
-/// A commit that waits for an acknowledgement that never comes is named as such and refuses the fence within its second; to
-/// kill its session does not help, to end the waiting does; `spec: X-PRE-01` in part, `report: B19` in part.
+/// A commit that waits for a semi-synchronous acknowledgement is reported as such and makes the fence fail; killing its
+/// session does not help, but disabling the wait does; `spec: X-PRE-01` in part, `report: B19` in part.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_without_acknowledgement_is_named() {
     let lab = one_server("blockers-ack").await;
@@ -124,7 +124,7 @@ async fn a_commit_without_acknowledgement_is_named() {
     );
     assert!(session.observe().await.unwrap().is_writable());
 
-    // The client is told that it has lost its server, but the server's session waits on.
+    // The client loses its connection, but the session on the server keeps waiting.
     session.kill(id).await.unwrap();
     drop(commit.await.unwrap());
     let found = session.fence_blockers(SECOND).await.unwrap();
@@ -145,7 +145,7 @@ async fn a_commit_without_acknowledgement_is_named() {
     assert!(session.observe().await.unwrap().is_fenced());
 }
 
-/// Semi-sync without a replica to acknowledge, and without falling back.
+/// Enables semi-synchronous replication with no replica to acknowledge and no fallback to asynchronous.
 async fn wait_for_acknowledgements(lab: &Lab) {
     let mut admin = root(lab, SOURCE).await;
     for setting in ["wait_no_replica = ON", "timeout = 3600000", "enabled = ON"] {

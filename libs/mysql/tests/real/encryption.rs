@@ -1,5 +1,5 @@
-//! How sessions and replicas are protected, on servers that take nothing else. All servers of a lab have certificates of one authority, which
-//! name no host, as MySQL makes them.
+//! TLS for sessions and replication, on servers that require it. All servers of a lab have certificates from one CA,
+//! without a host name, as MySQL generates them.
 
 use std::path::Path;
 use std::process::Command;
@@ -15,7 +15,7 @@ use crate::fixture::{
     two_servers,
 };
 
-/// What a replica is to have that checks by the lab's authority.
+/// The channel settings of a replica that verifies against the lab's CA.
 fn channel(lab: &Lab, mode: TlsMode) -> ChannelTls {
     let file = |name: &str| lab.site(REPLICA).unwrap().data_dir.join(name).display().to_string();
     ChannelTls {
@@ -36,7 +36,7 @@ async fn replica_with(lab: &Lab, replication_tls: ReplicationTls) -> MysqlSessio
     session_with(lab, REPLICA, options).await
 }
 
-/// Points the replica at the source once more, as a failover does.
+/// Points the replica at the source again, as a failover does.
 async fn repoint(lab: &Lab, replica: &mut MysqlSession) {
     let source = lab.site(SOURCE).unwrap();
     replica.stop_replica().await.unwrap();
@@ -48,7 +48,7 @@ async fn repoint(lab: &Lab, replica: &mut MysqlSession) {
     replica.start_replica().await.unwrap();
 }
 
-/// What the replica's receiver says once it runs or has failed; empty when it runs.
+/// Waits until the replica's receiver runs or fails. Returns its error, or an empty string if it runs.
 async fn received(replica: &mut MysqlSession) -> String {
     let mut told = None;
     eventually("the receiver runs, or says why not", async || {
@@ -65,7 +65,7 @@ async fn received(replica: &mut MysqlSession) -> String {
     told.unwrap()
 }
 
-/// Gives the source a certificate of the lab's authority that names its address.
+/// Gives the source a certificate from the lab's CA that names its address.
 async fn name_source(lab: &Lab) {
     let data = &lab.site(SOURCE).unwrap().data_dir;
     let openssl = |arguments: &[&str]| {
@@ -121,9 +121,9 @@ async fn certify(lab: &Lab, certificate: &Path, key: &Path) {
     admin.query_drop(set).await.unwrap();
 }
 
-/// Where the source takes encrypted connections with a certificate only, a replica that is pointed at it with the configured protection
-/// replicates; and one that is pointed again by controllers which know nothing of that goes on to check: a source that cannot prove who it is
-/// gets no replica. spec: X-TLS-01
+/// A replica with the configured TLS settings replicates from a source that requires a client certificate, and keeps
+/// verifying the source when it is repointed by controllers that lack those settings.
+/// spec: X-TLS-01
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repointed_follower_keeps_checking() {
     let lab = two_servers("tls-repointed").await;
@@ -165,7 +165,7 @@ async fn a_repointed_follower_keeps_checking() {
     let refused = received(&mut unaware).await;
     assert!(refused.contains("SSL") || refused.contains("TLS"), "{refused}");
 
-    // The same certificate is enough where only its authority is asked for.
+    // The same certificate is accepted when only its CA is verified.
     unaware.stop_replica().await.unwrap();
     unaware.reset_replica_all().await.unwrap();
     let mut replica = replica_with(&lab, ReplicationTls::configured(channel(&lab, TlsMode::VerifyCa))).await;
@@ -181,8 +181,9 @@ async fn unaware_executed(lab: &Lab) -> (bloodraven_types::ServerUuid, String) {
     session_with(lab, SOURCE, options).await.executed().await.unwrap()
 }
 
-/// `verify-ca` takes any certificate of the authority and none of another one, `verify-identity` asks for the host's name as well, and an
-/// account with `REQUIRE X509` is logged in to with a certificate and not without. spec: X-TLS-01, report: B71 in part
+/// `verify-ca` accepts only certificates from the CA, `verify-identity` also checks the host name, and an account with
+/// `REQUIRE X509` needs a client certificate.
+/// spec: X-TLS-01, report: B71 in part
 #[tokio::test(flavor = "multi_thread")]
 async fn sessions_check_as_chosen() {
     let lab = one_server("tls-sessions").await;
@@ -254,7 +255,7 @@ async fn sessions_check_as_chosen() {
     ));
 }
 
-/// A sidecar reaches its server over TCP with encryption where the server takes nothing else, and over the socket without.
+/// With `require_secure_transport`, a sidecar connects over TCP only with TLS, and over the Unix socket without it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sidecar_connects_encrypted_or_by_socket() {
     use bloodraven_mysql::{LocalOptions, LocalServer};
@@ -292,7 +293,8 @@ async fn a_sidecar_connects_encrypted_or_by_socket() {
     );
 }
 
-/// What the old semi-sync plugins call `master` and `slave` is switched and read like the others. MySQL 8.0 and 8.4 have them; 9.x may not.
+/// The old semi-synchronous plugins (`master` and `slave`) are configured and read like the new ones. MySQL 8.0 and 8.4
+/// have them; 9.x may not.
 #[tokio::test(flavor = "multi_thread")]
 async fn old_semi_sync_plugins_are_known() {
     let lab = two_servers("semi-sync-old").await;
@@ -315,7 +317,7 @@ async fn old_semi_sync_plugins_are_known() {
             .query_drop("SET GLOBAL super_read_only = OFF; SET SESSION sql_log_bin = 0")
             .await
             .unwrap();
-        // Loaded by the configuration a plugin has no row to remove; then it goes as well.
+        // A plugin loaded by the configuration has no row to remove, but is still unloaded.
         admin.query_drop("STOP REPLICA").await.unwrap();
         admin.query_drop(format!("UNINSTALL PLUGIN {new}")).await.unwrap();
         if let Err(error) = admin

@@ -1,4 +1,4 @@
-//! What a fence stops, and what it does not wait for.
+//! The writes that a fence stops, and the sessions that it does not wait for.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -51,8 +51,8 @@ async fn an_open_transaction_does_not_hold_the_fence_up() {
     application.query_drop("INSERT INTO t (n) VALUES (8)").await.unwrap();
 }
 
-/// A privileged client that writes in a loop gets nothing acknowledged after the fence, while `read_only` alone would not
-/// stop it; `report: B21`.
+/// No write of a privileged client is acknowledged after the fence, although `read_only` alone would not stop it;
+/// `report: B21`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_privileged_writer_is_stopped() {
     let lab = one_server("fence-root").await;
@@ -66,7 +66,7 @@ async fn a_privileged_writer_is_stopped() {
     writer.acknowledged_more_than(20).await;
     session.set_super_read_only().await.unwrap();
     let (_, fenced) = session.executed().await.unwrap();
-    // From here on the writer only meets refusals; many of them, so that it has really tried.
+    // Wait for many rejections, to prove that the writer kept trying.
     writer.refused_more_than(200).await;
     let (_, later) = session.executed().await.unwrap();
     let acknowledged = writer.stop().await;
@@ -79,8 +79,8 @@ async fn a_privileged_writer_is_stopped() {
     assert_eq!(rows, Some(acknowledged));
 }
 
-/// A table lock makes the fence fail after the second that it may wait, and the server is as writable as before;
-/// `report: B16` in part.
+/// A table lock makes the fence fail after its one-second timeout and leaves the server fully writable; `report: B16`
+/// in part.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_lock_refuses_the_fence() {
     let lab = one_server("fence-lock").await;
@@ -116,8 +116,9 @@ async fn a_table_lock_refuses_the_fence() {
     assert_eq!(read_only(&mut root(&lab, SOURCE).await).await, (true, true));
 }
 
-/// While a fence waits for a write the server reads `super_read_only=ON` already, beside `read_only=OFF`. Neither the controllers nor
-/// the sidecar take that for a fence: the write is acknowledged, the fence refused, and the server goes on. spec: X-FEN-02
+/// A pending fence already shows `super_read_only=ON` with `read_only=OFF`, and neither the controllers nor the sidecar
+/// mistake that for a fence: the write commits and the fence fails.
+/// spec: X-FEN-02
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fence_that_waits_is_not_taken_for_one() {
     let lab = one_server("fence-waits").await;
@@ -143,8 +144,8 @@ async fn a_fence_that_waits_is_not_taken_for_one() {
     assert_eq!(read_only(&mut root).await, (false, false));
 }
 
-/// Under a load of short transactions the set that is read after the fence is still the same 50 ms later, each time,
-/// and no `FLUSH TABLES WITH READ LOCK` is needed for it; `report: B23`.
+/// Under a load of short transactions, the GTID set read after the fence never changes, without any
+/// `FLUSH TABLES WITH READ LOCK`; `report: B23`.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_fenced_set_stands_still() {
     let lab = one_server("fence-load").await;
@@ -182,7 +183,7 @@ async fn the_fenced_set_stands_still() {
     assert_eq!(flush_count(&mut admin).await, flushes);
 }
 
-/// Fences; a commit that takes a second on a slow disk makes the server refuse, as a table lock does.
+/// Fences with retries, because a commit that takes a second on a slow disk makes the fence fail as a table lock does.
 async fn fence_in_the_end(session: &mut MysqlSession) {
     for _ in 0..5 {
         match session.set_super_read_only().await {
@@ -201,7 +202,7 @@ async fn flush_count(admin: &mut Conn) -> String {
     row.unwrap().1
 }
 
-/// A client that sends the same statement over and over, and counts what comes back.
+/// A client that repeats one statement and counts the results.
 struct Writer {
     counts: Arc<Counts>,
     task: tokio::task::JoinHandle<()>,
@@ -237,12 +238,12 @@ impl Writer {
         Self { counts, task }
     }
 
-    /// Waits for more acknowledgements than there are now.
+    /// Waits for more than `more` further acknowledgements.
     async fn acknowledged_more_than(&self, more: u64) {
         Self::grows_by(&self.counts.acknowledged, more).await;
     }
 
-    /// Waits for more refusals than there are now.
+    /// Waits for more than `more` further rejections.
     async fn refused_more_than(&self, more: u64) {
         Self::grows_by(&self.counts.refused, more).await;
     }
@@ -255,7 +256,7 @@ impl Writer {
         .await;
     }
 
-    /// Stops and says how many statements were acknowledged.
+    /// Stops the client and returns the number of acknowledged statements.
     async fn stop(self) -> u64 {
         self.counts.stop.store(true, Ordering::SeqCst);
         self.task.await.unwrap();
@@ -263,8 +264,9 @@ impl Writer {
     }
 }
 
-/// The sidecar's account may let the event scheduler reckon anew, after which events fire as before; one that an administrator has
-/// switched off stays off. spec: X-LEASE-03
+/// The sidecar's account can restart the event scheduler, after which events still fire, and a scheduler that an
+/// administrator has turned off stays off.
+/// spec: X-LEASE-03
 #[tokio::test(flavor = "multi_thread")]
 async fn the_event_scheduler_reckons_anew() {
     let lab = one_server("fence-events").await;

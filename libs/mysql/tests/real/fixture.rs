@@ -1,4 +1,4 @@
-//! What the tests share: small labs, sessions as the controllers, the application and `root`.
+//! Shared fixtures: small labs, and sessions as the controllers, the application and `root`.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ pub(crate) const SOURCE: &str = "iad";
 /// The site that replicates from it, in a lab of two.
 pub(crate) const REPLICA: &str = "pdx";
 
-/// Longer than anything takes that works; a loaded machine needs some of it.
+/// Timeout for `eventually`, with slack for a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// One writable server.
@@ -103,12 +103,12 @@ pub(crate) async fn session(lab: &Lab, site: &str) -> MysqlSession {
     session_with(lab, site, options(lab)).await
 }
 
-/// A controller's session with options of its own.
+/// A controller's session with custom options.
 pub(crate) async fn session_with(lab: &Lab, site: &str, options: MysqlOptions) -> MysqlSession {
     MysqlDatabase::new(options).open(&address(lab, site)).await.unwrap()
 }
 
-/// The server as its sidecar sees it, with the sidecar's own few privileges.
+/// The server as its sidecar sees it, with the sidecar's limited privileges.
 pub(crate) fn beside(lab: &Lab, site: &str) -> LocalServer {
     let (node, account) = (lab.site(site).unwrap(), lab.credentials().fence.clone());
     LocalServer::new(LocalOptions {
@@ -131,7 +131,7 @@ pub(crate) async fn application(lab: &Lab, site: &str) -> Conn {
         .unwrap()
 }
 
-/// A connection of `root` that no network is part of.
+/// A `root` connection over the Unix socket.
 pub(crate) async fn root(lab: &Lab, site: &str) -> Conn {
     lab.mysql(site).await.unwrap()
 }
@@ -170,7 +170,7 @@ pub(crate) fn error_code<T: std::fmt::Debug>(outcome: mysql_async::Result<T>) ->
     refusal.code
 }
 
-/// Looks again and again until it is so.
+/// Polls until `look` returns true.
 pub(crate) async fn eventually(what: &str, mut look: impl AsyncFnMut() -> bool) {
     let started = Instant::now();
     while !look().await {

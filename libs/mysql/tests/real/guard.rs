@@ -1,4 +1,4 @@
-//! The guard inside mysqld: what it waits for, what it does not, and what a fence meets behind a backup's lock.
+//! The guard inside mysqld: when it fences, what cannot block it, and fencing under a backup lock.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use crate::fixture::{
     SOURCE, application, beside, create_table, eventually, one_guarded_server, one_server, read_only, root, session,
 };
 
-/// What the guard may take once it has to fence, on a busy machine.
+/// Timeout for the guard's fence once it is due, on a busy machine.
 const FENCED_WITHIN: Duration = Duration::from_millis(1_500);
 
 async fn watches(sidecar: &LocalServer) {
@@ -27,7 +27,7 @@ async fn watches(sidecar: &LocalServer) {
 async fn fenced_after(lab: &Lab) -> Duration {
     let began = Instant::now();
     eventually("the server is fenced", async || {
-        // The guard ends sessions that may hold a lock, this one too.
+        // Reconnect each time: the guard kills sessions that may hold a lock, including this one.
         let mut root = root(lab, SOURCE).await;
         let row: mysql_async::Result<Option<(bool, bool)>> = root
             .query_first("SELECT @@GLOBAL.read_only, @@GLOBAL.super_read_only")
@@ -38,8 +38,9 @@ async fn fenced_after(lab: &Lab) -> Duration {
     began.elapsed()
 }
 
-/// A sidecar that ends and is not there again: the guard fences when what it was told has run out, not before and not later, and says
-/// that it was its fence. spec: X-LEASE-03, X-LEASE-06
+/// When the sidecar exits and stays down, the guard fences at the last deadline that it was given, neither earlier nor
+/// later, and reports the fence as its own.
+/// spec: X-LEASE-03, X-LEASE-06
 #[tokio::test(flavor = "multi_thread")]
 async fn the_guard_waits_for_the_end_of_the_lease() {
     let (lab, sidecar) = one_guarded_server("guard-waits").await;
@@ -47,7 +48,7 @@ async fn the_guard_waits_for_the_end_of_the_lease() {
     let mut controller = session(&lab, SOURCE).await;
     let observed = controller.guard().await.unwrap();
     assert_eq!(observed.problem(), None, "{observed:?}");
-    // The first word that a run hears may be old; what is said while it looks counts.
+    // The first deadline that a guard run reads may be stale. Only one that arrives while it watches counts.
     sidecar.tell_guard(Duration::from_secs(9)).await.unwrap();
     tokio::time::sleep(Duration::from_millis(600)).await;
     let told = Instant::now();
@@ -78,7 +79,7 @@ async fn the_guard_waits_for_the_end_of_the_lease() {
     .await;
 }
 
-/// Neither a backup, nor a long write, nor a table lock keeps the guard from fencing within its second, whichever account's they are.
+/// Neither a backup, a long write nor a table lock, even of a privileged account, delays the guard's fence.
 /// spec: X-LEASE-04
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_holds_the_guard_up() {
@@ -110,7 +111,7 @@ async fn nothing_holds_the_guard_up() {
     }
 }
 
-/// The server with a sidecar again, as it was before it was fenced.
+/// Attaches a new sidecar and makes the server writable again.
 async fn reopened(lab: &Lab) -> LocalServer {
     let sidecar = beside(lab, SOURCE);
     assert!(sidecar.guard(60).await.unwrap());
@@ -118,7 +119,7 @@ async fn reopened(lab: &Lab) -> LocalServer {
     sidecar
 }
 
-/// Sends a statement that holds something, and waits until it does: a backup's lock until the event scheduler hangs behind it.
+/// Runs a blocking statement and waits until it is in effect. For a backup lock, waits until it blocks the scheduler.
 async fn hold(lab: &Lab, mut connection: Conn, statement: &'static str) -> tokio::task::JoinHandle<()> {
     let id = connection.id();
     let works = statement.contains("SLEEP");
@@ -127,7 +128,7 @@ async fn hold(lab: &Lab, mut connection: Conn, statement: &'static str) -> tokio
     }
     let held = tokio::spawn(async move {
         if works {
-            // Its end is part of the test.
+            // The test expects this statement to be killed.
             let _ = connection.query_drop(statement).await;
         }
         std::future::pending::<()>().await;
@@ -148,8 +149,9 @@ async fn hold(lab: &Lab, mut connection: Conn, statement: &'static str) -> tokio
     held
 }
 
-/// Behind a backup's lock the event scheduler holds a lock that a fence waits for. Neither the controllers' fence nor the sidecar's is held up
-/// by it, and the scheduler is on afterwards. spec: X-FEN-02
+/// An event scheduler that is blocked by a backup lock holds a lock that fences need, yet delays neither the
+/// controllers' fence nor the sidecar's, and is still on afterwards.
+/// spec: X-FEN-02
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_holds_no_fence_up() {
     let lab = one_server("fence-backup").await;
@@ -178,7 +180,8 @@ async fn a_backup_holds_no_fence_up() {
     held.abort();
 }
 
-/// After a step back of the wall clock a run of the guard sleeps for as long as that was. Another one takes its place. spec: X-LEASE-03
+/// Restarting the events replaces the current guard run, which would oversleep after a backward step of the wall clock.
+/// spec: X-LEASE-03
 #[tokio::test(flavor = "multi_thread")]
 async fn another_run_takes_the_place_of_one_that_sleeps() {
     let (lab, sidecar) = one_guarded_server("guard-anew").await;
@@ -194,7 +197,7 @@ async fn another_run_takes_the_place_of_one_that_sleeps() {
     .await;
 }
 
-/// A controller that opens a server opens it for applications: a fence that shut them out may have come to nothing. spec: X-OFF-01
+/// Making a server writable also clears `offline_mode`, which an incomplete fence may have left on. spec: X-OFF-01
 #[tokio::test(flavor = "multi_thread")]
 async fn an_opened_server_lets_applications_in() {
     let lab = one_server("open-offline").await;
@@ -207,7 +210,8 @@ async fn an_opened_server_lets_applications_in() {
     drop(application(&lab, SOURCE).await);
 }
 
-/// The event scheduler ends at an event that is due while the server is read-only. Once the server is opened events fire again, the guard's too.
+/// The event scheduler stops when an event is due on a read-only server, and events, including the guard, fire again
+/// once the server is made writable.
 /// spec: X-LEASE-03
 #[tokio::test(flavor = "multi_thread")]
 async fn an_opened_server_fires_events() {
@@ -231,7 +235,7 @@ async fn an_opened_server_fires_events() {
     .await;
 }
 
-/// A server whose process cannot be seen is silent when it refuses connections, never gone. spec: X-LEASE-01
+/// A server that refuses connections is `Silent`, never gone, if its process cannot be inspected. spec: X-LEASE-01
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_connection_alone_is_no_end() {
     let lab = one_server("gone-unseen").await;

@@ -1,4 +1,4 @@
-//! With which password the controllers log in, and where they do not.
+//! The password that the controllers use, and the hosts to which they never send it.
 
 use std::sync::{Arc, Mutex};
 
@@ -12,7 +12,7 @@ fn only(entry: &str) -> AllowedHosts {
     AllowedHosts::parse(&[entry.to_owned()]).unwrap()
 }
 
-/// Neither account is sent to a host that is not allowed, and no replica is pointed there: each is refused by name and changes nothing.
+/// No credentials are sent to a disallowed host and no replica is pointed at one; each error names the host.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_account_goes_to_a_host_that_is_not_allowed() {
     let lab = two_servers("logins-hosts").await;
@@ -57,7 +57,7 @@ async fn no_account_goes_to_a_host_that_is_not_allowed() {
     assert_eq!(channels[0].source_host, "127.0.0.1");
 }
 
-/// A replaced password is used by the next login, while sessions that are open go on.
+/// The next login uses a rotated password, and open sessions keep working.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replaced_password_is_used_by_the_next_login() {
     let lab = one_server("logins-password").await;

@@ -1,5 +1,5 @@
 //! The adapter against real servers of the lab.
-// `cfg(test)` is always set here; it is what tells clippy that helpers may panic as tests do.
+// `cfg(test)` is always set here. It tells clippy that helpers may panic as tests do.
 
 #[cfg(test)]
 mod authority;

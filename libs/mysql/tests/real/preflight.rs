@@ -1,4 +1,4 @@
-//! What admission and the fencer ask a server, where MySQL does not do what its words say.
+//! The checks of admission and the fencer for cases in which MySQL's settings do not guarantee what they suggest.
 
 use bloodraven_ports::DatabaseSession as _;
 use bloodraven_types::observation::GtidMode;
@@ -6,13 +6,13 @@ use mysql_async::prelude::Queryable as _;
 
 use crate::fixture::{SOURCE, application, create_table, one_server, root, session};
 
-/// What is prepared goes with the data that a server gives up: it would keep its tables locked, and the clone that has to drop them would wait.
+/// Shutting a server for a clone discards its prepared XA transactions, whose table locks would block the clone.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_is_given_up_has_nothing_prepared() {
     let lab = one_server("mysql-given-up").await;
     create_table(&lab).await;
     let mut writer = application(&lab, SOURCE).await;
-    // A branch is a part of the id, and the id may be anything.
+    // An XA id includes a branch qualifier and may contain arbitrary bytes.
     let id = "X'6f7264657200', X'01ff', 7";
     writer.query_drop(format!("XA START {id}")).await.unwrap();
     writer.query_drop("INSERT INTO t (n) VALUES (9)").await.unwrap();
@@ -29,8 +29,8 @@ async fn a_server_that_is_given_up_has_nothing_prepared() {
     root.query_drop("DROP TABLE app.t").await.unwrap();
 }
 
-/// `super_read_only=ON` stops neither `XA PREPARE` nor `XA COMMIT` of what was written before it: both add to what the server has
-/// executed, and each such transaction is listed by its own id. `spec: X-FEN-04`
+/// `super_read_only=ON` stops neither `XA PREPARE` nor `XA COMMIT` of earlier writes: they extend `gtid_executed`, and
+/// each prepared transaction is listed by its id. `spec: X-FEN-04`
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fence_does_not_stop_prepared_transactions() {
     let lab = one_server("preflight-xa").await;
@@ -60,7 +60,7 @@ async fn a_fence_does_not_stop_prepared_transactions() {
     );
 }
 
-/// A server says whether its transactions get GTIDs; while they do not, a row changes nothing in its set. `spec: X-GTID-01`
+/// An observation reports `gtid_mode`, and with GTIDs off a write leaves `gtid_executed` unchanged. `spec: X-GTID-01`
 #[tokio::test(flavor = "multi_thread")]
 async fn a_row_without_a_gtid_is_in_no_set() {
     let lab = one_server("preflight-gtid").await;

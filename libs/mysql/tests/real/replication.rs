@@ -1,4 +1,4 @@
-//! What a server says of its replication, and how it is pointed at another source.
+//! Observing a server's replication, and pointing it at another source.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ use crate::fixture::{
 
 const LONG: Duration = Duration::from_secs(15);
 
-/// An observation has the identity, the role and the channel with its source; an IO thread that has lost its source, and so
-/// says `Connecting`, does not count as running.
+/// An observation has the server's identity, role and channel, and an IO thread in `Connecting` does not count as
+/// running.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_observation_says_what_replicates() {
     let lab = two_servers("replication-seen").await;
@@ -54,7 +54,7 @@ async fn an_observation_says_what_replicates() {
     .await;
 }
 
-/// Tagged transactions show in the executed set, which our algebra reads, and can be waited for; `report: B04` in part.
+/// Tagged transactions appear in the executed set, parse correctly and can be waited for; `report: B04` in part.
 #[tokio::test(flavor = "multi_thread")]
 async fn tagged_transactions_are_executed() {
     let lab = two_servers("replication-tags").await;
@@ -81,8 +81,8 @@ async fn tagged_transactions_are_executed() {
     assert_eq!(on_replica.executed().await.unwrap().1.parse::<GtidSet>().unwrap(), set);
 }
 
-/// With `caching_sha2_password` and nothing in any server's cache, a controller logs in over plain TCP, and a replica that is
-/// pointed at the source by us replicates, in the clear and encrypted; `report: B71` in part.
+/// With `caching_sha2_password` and a cold cache, a controller logs in over plain TCP and a repointed replica
+/// replicates, with and without TLS; `report: B71` in part.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cold_cache_keeps_no_replica_out() {
     let lab = two_servers("replication-cold").await;
@@ -123,8 +123,8 @@ async fn a_cold_cache_keeps_no_replica_out() {
     }
 }
 
-/// Changing the source of a running replica is refused, without a word of the password; stopping twice is no error, and a
-/// host that is none does not get as far as a statement.
+/// Changing the source of a running replica fails without revealing the password, stopping twice is not an error, and
+/// an invalid host is rejected before any statement is sent.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_change_tells_no_secret() {
     let lab = two_servers("replication-secret").await;
@@ -178,14 +178,16 @@ async fn replicates(session: &mut MysqlSession) {
     .await;
 }
 
-/// A source that ends while it sends a transaction leaves an applier that waits for the rest. Once its receiver hears of any other server it
-/// can be stopped at once, and it gets the transaction whole from where it is pointed to. spec: PF-TOP-01
+/// An applier left waiting for the rest of a transaction from a dead source can be stopped promptly once its receiver
+/// connects to any server, and then gets the whole transaction from its new source.
+/// spec: PF-TOP-01
 #[tokio::test(flavor = "multi_thread")]
 async fn half_a_transaction_is_forgotten() {
     half_a_transaction("replication-half", false).await;
 }
 
-/// The same without any other server, where the account may end an applier. spec: PF-TOP-01
+/// With no server to connect to, an applier that waits for half a transaction is killed, if the account may do so.
+/// spec: PF-TOP-01
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lonely_applier_is_ended() {
     half_a_transaction("replication-lonely", true).await;
@@ -205,7 +207,7 @@ async fn half_a_transaction(name: &str, is_lonely: bool) {
         let granted = session(&lab, REPLICA).await.wait_for_executed(&executed, LONG).await;
         assert!(granted.unwrap());
     }
-    // The receiver takes the first row and refuses the second, so the source dies at the same place each time.
+    // The receiver accepts the first row and rejects the second, so the source always dies at the same point.
     let limit = "STOP REPLICA; SET GLOBAL replica_max_allowed_packet = 1048576; START REPLICA";
     watcher.query_drop(limit).await.unwrap();
     let rows = "BEGIN; INSERT INTO app.large VALUES ('x'); INSERT INTO app.large VALUES (REPEAT('x', 2000000)); COMMIT";
@@ -223,7 +225,7 @@ async fn half_a_transaction(name: &str, is_lonely: bool) {
     on_replica.stop_receiver().await.unwrap();
     assert!(on_replica.waits_for_rest().await.unwrap());
     if is_lonely {
-        // One that still reads what has come is left alone.
+        // An applier that is still reading its relay log is not killed.
         let waiting = "SELECT id FROM information_schema.processlist WHERE state LIKE '%has read all relay log%'";
         let waits = async || watcher.query_first::<u64, _>(waiting).await.unwrap().is_some();
         eventually("the applier has read all", waits).await;
@@ -247,14 +249,15 @@ async fn half_a_transaction(name: &str, is_lonely: bool) {
     assert!(on_replica.wait_for_executed(&executed, LONG).await.unwrap());
 }
 
-/// A server that was killed may lack a relay log that its index has, and then starts its applier with no source. It follows again at the second
-/// attempt, once it has said so, as late as before.
+/// A killed replica that lacks an indexed relay log fails its first `START REPLICA`, and replicates with its previous
+/// delay on the second attempt.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_relay_log_does_not_end_replication() {
     let lab = two_servers("replication-relay").await;
     let delay = "STOP REPLICA SQL_THREAD; CHANGE REPLICATION SOURCE TO SOURCE_DELAY=1; START REPLICA SQL_THREAD";
     root(&lab, REPLICA).await.query_drop(delay).await.unwrap();
-    // An applier that starts makes the file SQL_LOAD-<uuid> and removes it. Killed in between, it never starts again: so it has to be at work.
+    // A starting applier creates and removes the file `SQL_LOAD-<uuid>`, and never starts again if it is killed in
+    // between. So wait until it is applying.
     create_table(&lab).await;
     let (_, executed) = session(&lab, SOURCE).await.executed().await.unwrap();
     assert!(

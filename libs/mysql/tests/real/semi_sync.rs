@@ -1,5 +1,4 @@
-//! Commits that wait for acknowledgements that do not come, and the fences that do not wait for them: no client is ever told that
-//! such a commit is durable.
+//! Fencing while commits wait for acknowledgements that never arrive: no client is told that such a commit is durable.
 
 use bloodraven_lab::Lab;
 use bloodraven_mysql::MysqlSession;
@@ -9,7 +8,7 @@ use tokio::task::JoinHandle;
 
 use crate::fixture::{SOURCE, application, beside, create_table, eventually, one_server, session};
 
-/// A server without replicas whose commits wait for one, and a client whose commit does.
+/// Starts a semi-synchronous source without replicas, and a client whose commit is waiting.
 async fn waiting(hint: &str) -> (Lab, MysqlSession, JoinHandle<mysql_async::Result<()>>) {
     let lab = one_server(hint).await;
     create_table(&lab).await;
@@ -28,7 +27,8 @@ async fn waiting(hint: &str) -> (Lab, MysqlSession, JoinHandle<mysql_async::Resu
     (lab, session, commit)
 }
 
-/// The controllers' fence: the client gets an error, the server is fenced and takes connections again. report: B19
+/// After the controllers' fence, the waiting client gets an error, and the server is fenced and accepts connections.
+/// report: B19
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fence_promises_nothing() {
     let (_lab, mut session, commit) = waiting("semi-fence").await;
@@ -47,8 +47,9 @@ async fn a_fence_promises_nothing() {
     assert!(!session.semi_sync().await.unwrap().source.unwrap().enabled);
 }
 
-/// The sidecar's fence, with its own few privileges: the client gets an error, the fence holds at once, and commits wait for
-/// acknowledgements again as soon as applications are let in. report: B19
+/// After the sidecar's fence, with its limited privileges, the waiting client gets an error, and semi-synchronous
+/// replication is enabled again when applications are let back in.
+/// report: B19
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sidecars_fence_promises_nothing() {
     let (lab, mut session, commit) = waiting("semi-sidecar").await;

@@ -1,4 +1,4 @@
-//! Which sessions are an application's, and what is left when all of them were ended.
+//! Identifying and killing application sessions.
 
 use std::net::{IpAddr, Ipv6Addr, TcpListener};
 
@@ -14,8 +14,8 @@ use crate::fixture::{
     two_servers, two_servers_on,
 };
 
-/// Applications and administrators count, replication and controllers do not; ending all that count leaves the replica's
-/// stream as it is, even where the replication account is configured wrongly.
+/// Killing application and administrator sessions spares the controllers and the replication stream, even if the
+/// replication account is misconfigured.
 #[tokio::test(flavor = "multi_thread")]
 async fn applications_are_ended_and_replication_is_not() {
     let lab = two_servers("sessions").await;
@@ -35,7 +35,7 @@ async fn applications_are_ended_and_replication_is_not() {
 
     for found in found {
         match session.kill(found.id).await {
-            // An account with SYSTEM_USER is not ours to end.
+            // The controllers may not kill a session with SYSTEM_USER.
             Err(DatabaseError::Refused { code: 1095, .. }) => assert_eq!(found.user, "root"),
             outcome => outcome.unwrap(),
         }
@@ -46,13 +46,13 @@ async fn applications_are_ended_and_replication_is_not() {
     .await;
     assert_eq!(dump_id(&mut admin).await, dump);
     other_controller.observe().await.unwrap();
-    // It is gone, which is what was wanted.
+    // Killing a session that is already gone succeeds.
     session.kill(u64::from(application.id())).await.unwrap();
     let left = session.application_sessions().await.unwrap();
     assert!(left.iter().all(|session| session.user == "root"), "{left:?}");
 }
 
-/// A server that answers and refuses is there; one that does not answer is not.
+/// A rejected login is `Refused`, while a server that does not respond is `Unreachable`.
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_is_not_unreachable() {
     let lab = two_servers("sessions-open").await;
@@ -85,7 +85,7 @@ async fn refused_is_not_unreachable() {
     assert!(matches!(invalid, DatabaseError::Unreachable { .. }), "{invalid}");
 }
 
-/// Encryption is used when it is asked for; `report: B71` in part.
+/// TLS is used when it is configured; `report: B71` in part.
 #[tokio::test(flavor = "multi_thread")]
 async fn encryption_is_as_chosen() {
     let lab = one_server("sessions-tls").await;
@@ -155,7 +155,7 @@ async fn dump_id(admin: &mut Conn) -> u64 {
     found.unwrap()
 }
 
-/// A login that the server refuses is told with the account, the server's reason and what to do about it. report: B71
+/// The error for a rejected login explains its cause or its fix. report: B71
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_logins_are_told_apart() {
     let lab = two_servers("sessions-refused").await;
@@ -176,8 +176,9 @@ async fn refused_logins_are_told_apart() {
     }
 }
 
-/// A server has answered also where it asks for a way to authenticate that we do not have: as it does for accounts that do not exist, each by
-/// its name. report: B71
+/// A request for an unsupported authentication plugin, which MySQL also sends for some nonexistent accounts, is
+/// reported as a refusal that names the account.
+/// report: B71
 #[tokio::test(flavor = "multi_thread")]
 async fn an_account_that_is_missing_is_told_so() {
     let lab = two_servers("sessions-missing").await;
@@ -193,7 +194,7 @@ async fn an_account_that_is_missing_is_told_so() {
             matches!(refused, DatabaseError::Refused { .. })
                 && refused
                     .to_string()
-                    .contains(&format!("no account {user} may come from here")),
+                    .contains(&format!("no account {user} may connect from this host")),
             "{user}: {refused}"
         );
     }

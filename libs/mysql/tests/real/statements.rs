@@ -1,4 +1,4 @@
-//! A statement that is given up, for whatever reason, is killed and not abandoned.
+//! A statement that times out or is cancelled is killed, not left running.
 
 use std::time::{Duration, Instant};
 
@@ -18,8 +18,8 @@ const IMPATIENT: Duration = Duration::from_millis(300);
 /// A set that no server ever executes.
 const NEVER: &str = "ffffffff-ffff-ffff-ffff-ffffffffffff:1";
 
-/// A fence that waits behind a lock for longer than its time is killed and gone before the call returns, and has no effect
-/// when the lock is given back; `report: B18` in part.
+/// A fence that times out behind a lock is killed before the call returns, and has no effect when the lock is released;
+/// `report: B18` in part.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_statement_is_killed() {
     let lab = one_server("statements-late").await;
@@ -48,7 +48,7 @@ async fn a_late_statement_is_killed() {
     assert!(matches!(outcome, DatabaseError::Unreachable { .. }), "{outcome}");
 }
 
-/// Dropping the future of a running statement ends the statement on the server.
+/// Dropping the future of a running statement kills the statement on the server.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dropped_future_ends_its_statement() {
     let lab = one_server("statements-drop").await;
@@ -62,7 +62,7 @@ async fn a_dropped_future_ends_its_statement() {
     assert!(matches!(outcome, DatabaseError::Unreachable { .. }), "{outcome}");
 }
 
-/// Dropping the session in the middle of a statement ends both.
+/// Dropping a session during a statement kills both.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dropped_session_ends_its_statement() {
     let lab = one_server("statements-session").await;
@@ -75,7 +75,7 @@ async fn a_dropped_session_ends_its_statement() {
     eventually("the statement is gone", async || !is_listed(&mut admin, id).await).await;
 }
 
-/// A session that is dropped between statements leaves the server in good order, and its authority with it.
+/// A session that is dropped between statements disconnects, which releases its role lock.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_ends_with_its_value() {
     let lab = one_server("statements-close").await;
@@ -87,7 +87,7 @@ async fn a_session_ends_with_its_value() {
     eventually("the dropped session is gone", async || !is_listed(&mut admin, id).await).await;
 }
 
-/// When the session is killed in the middle of a change, its fate is settled before the call returns.
+/// When the session is killed during a change, the outcome is settled before the call returns.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_whose_session_is_killed_is_settled() {
     let lab = one_server("statements-killed").await;
@@ -106,7 +106,7 @@ async fn a_change_whose_session_is_killed_is_settled() {
     assert_eq!(read_only(&mut admin).await, (false, false));
 }
 
-/// A server that is frozen leaves the fate of a change unknown, and the call says so; of a look nothing depends.
+/// On a frozen server a change is reported as `Unsettled`, while a probe is merely `Unreachable`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_server_leaves_a_change_unsettled() {
     let lab = one_server("statements-frozen").await;
@@ -128,7 +128,7 @@ async fn a_frozen_server_leaves_a_change_unsettled() {
     assert!(matches!(outcome, DatabaseError::Unreachable { .. }), "{outcome}");
     assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
     lab.resume(&ProcessName::mysql(SOURCE)).await.unwrap();
-    // It was rightly called unsettled: the statement was in the server's socket all the time.
+    // The change really was unsettled: the statement was in the server's socket all along.
     let mut admin = root(&lab, SOURCE).await;
     eventually("the fence comes late", async || {
         read_only(&mut admin).await == (true, true)
@@ -136,7 +136,8 @@ async fn a_frozen_server_leaves_a_change_unsettled() {
     .await;
 }
 
-/// After a restart the old connection id belongs to another client, which is left alone; the lost session counts as gone.
+/// After a server restart, another client that has the old connection id is not killed, and the lost session counts as
+/// gone.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_id_of_before_a_restart_hits_no_other_client() {
     let lab = one_server("statements-restart").await;
@@ -160,7 +161,7 @@ async fn an_id_of_before_a_restart_hits_no_other_client() {
     assert_eq!(read_only(&mut root(&lab, SOURCE).await).await, (true, true));
 }
 
-/// The controllers' account sees whether applications have tables, without a right to any of them; those of MySQL itself do not count.
+/// The controllers' account detects application tables without any privilege on them, and ignores system tables.
 /// spec: PF-TOP-04
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_of_applications_are_seen() {
@@ -171,7 +172,7 @@ async fn tables_of_applications_are_seen() {
     assert!(session.has_tables().await.unwrap());
 }
 
-/// Waiting ends on time with fractions of a second, at once for what is there, and does not wait for ever for nothing.
+/// Waiting for a GTID set honours sub-second and zero timeouts, and returns immediately if the set is already executed.
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_for_a_set_is_bounded() {
     let lab = one_server("statements-wait").await;

@@ -1,4 +1,4 @@
-//! The sections that every program has. A program embeds them with `#[serde(flatten)]` beside its own keys.
+//! Configuration sections shared by all components. Each embeds them with `#[serde(flatten)]` next to its own keys.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,25 +14,25 @@ use crate::everywhere;
 
 const BUS_PASSWORD: &str = "bus.password";
 
-/// Keys shared by all programs.
+/// Keys shared by all components.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct CommonConfig {
-    /// Name of this replica in logs, messages and claims. Default: the host name, which is the pod's name in a cluster.
+    /// Name of this instance in logs, messages and claims. Default: the host name, which is the pod name in Kubernetes.
     pub instance: String,
     /// The message bus.
     pub bus: BusConfig,
     /// The API server.
     pub kubernetes: KubernetesConfig,
-    /// How one of several replicas is chosen to act.
+    /// Leader election among a controller's pods.
     pub leader: LeaderConfig,
     /// The endpoints for probes and metrics.
     pub admin: AdminConfig,
-    /// What is logged and how.
+    /// Log format and filter.
     pub log: LogConfig,
-    /// How MySQL servers are reached.
+    /// MySQL connection settings.
     pub mysql: MysqlConfig,
-    /// How long tasks may go on after a stop was asked for.
+    /// How long tasks may keep running after shutdown is requested.
     #[serde(with = "duration")]
     pub shutdown_grace: Duration,
 }
@@ -41,35 +41,36 @@ pub struct CommonConfig {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub struct BusConfig {
-    /// Servers of one cluster, `nats://host:4222` or `tls://host:4222`, without user or password in them.
+    /// Servers of one NATS cluster, as `nats://host:4222` or `tls://host:4222`. Must not contain credentials.
     pub urls: Vec<String>,
-    /// User name, when the servers ask for one.
+    /// User name, if the servers require authentication.
     pub user: Option<String>,
-    /// Password of that user.
+    /// Password of the NATS user.
     pub password: Secret,
-    /// File whose text is the password.
+    /// File containing the password of the NATS user.
     pub password_file: Option<PathBuf>,
-    /// Certificates (PEM) to trust for `tls://` servers. Default: those of the system.
+    /// CA certificates (PEM) to trust for `tls://` servers. Default: the system trust store.
     pub ca_file: Option<PathBuf>,
 }
 
-/// `kubernetes`: which API server, which namespace.
+/// `kubernetes`: the API server and the namespace to manage.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub struct KubernetesConfig {
-    /// Kubeconfig file. Default: the pod's service account, else the usual places.
+    /// Kubeconfig file. Default: the pod's service account, or else the standard kubeconfig locations.
     pub kubeconfig: Option<PathBuf>,
-    /// The only namespace to look after. Default: all.
+    /// Manage groups in this namespace only. Default: all namespaces.
     pub namespace: Option<String>,
 }
 
-/// `leader`: the Lease by which one of several replicas acts. The sidecar has none.
+/// `leader`: the Lease used for leader election. Not used by the sidecar.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub struct LeaderConfig {
-    /// Where the Lease is. Default: the pod's own namespace.
+    /// Namespace of the Lease. Default: the pod's namespace.
     pub namespace: Option<String>,
-    /// How long a replica that is dead, paused or cut off from the API server keeps the others from acting, in whole seconds.
+    /// How long standby pods wait before replacing a leader that has crashed, is paused or cannot reach the API server.
+    /// Must be a whole number of seconds.
     #[serde(with = "duration")]
     pub lease_duration: Duration,
 }
@@ -78,7 +79,7 @@ pub struct LeaderConfig {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub struct AdminConfig {
-    /// Address to listen on; port 0 takes any free one and the log tells which.
+    /// Address to listen on. Port 0 selects a free port, which is logged.
     pub address: SocketAddr,
 }
 
@@ -86,11 +87,11 @@ pub struct AdminConfig {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub struct LogConfig {
-    /// Lines of JSON or of plain text.
+    /// Log format: JSON or plain text.
     pub format: LogFormat,
     /// Filter directives, such as `info,bloodraven_fencer=debug`.
     pub filter: String,
-    /// Fields to put on every line, such as `pod`.
+    /// Extra fields to add to every log line, such as `pod`.
     pub fields: BTreeMap<String, String>,
 }
 
@@ -98,9 +99,9 @@ pub struct LogConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum LogFormat {
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
-    /// Text for people.
+    /// Human-readable text.
     Text,
 }
 
@@ -114,8 +115,8 @@ impl Default for CommonConfig {
             admin: AdminConfig::default(),
             log: LogConfig::default(),
             mysql: MysqlConfig::default(),
-            // Below the 30 s that a pod is given by default, so that the log names the tasks that were slow before Kubernetes kills the
-            // process.
+            // Shorter than a pod's default grace period of 30 s, so that slow tasks are logged before Kubernetes kills
+            // the process.
             shutdown_grace: Duration::from_secs(25),
         }
     }
@@ -137,8 +138,8 @@ impl Default for LeaderConfig {
     fn default() -> Self {
         Self {
             namespace: None,
-            // A write outage that the death of a leader falls into is longer by this. It is enough for an API server whose storage
-            // changes its own leader, which takes one to two seconds.
+            // If the leader dies during a write outage, the outage grows by this much. It is long enough to survive a
+            // leader election in the API server's storage, which takes one to two seconds.
             lease_duration: Duration::from_secs(5),
         }
     }
@@ -163,7 +164,7 @@ impl Default for LogConfig {
 }
 
 impl CommonConfig {
-    /// Fills in what follows from other keys: secrets that are given as files.
+    /// Fills in derived values by reading the secrets that are configured as files.
     pub(super) fn derive(&mut self, problems: &mut Problems) {
         let (bus, mysql) = (&mut self.bus, &mut self.mysql);
         for (key, file, secret) in [
@@ -179,7 +180,7 @@ impl CommonConfig {
         }
     }
 
-    /// The keys of the secrets that come from files, for telling so.
+    /// The key and path of each secret that is read from a file, for reporting its origin.
     pub(super) fn secret_files(&self) -> impl Iterator<Item = (&'static str, &Path)> {
         let files = [
             (BUS_PASSWORD, &self.bus.password_file),
@@ -191,7 +192,7 @@ impl CommonConfig {
             .filter_map(|(key, file)| Some((key, file.as_deref()?)))
     }
 
-    /// Checks what holds for every program.
+    /// Validates the keys shared by all components.
     pub(super) fn validate(&self, problems: &mut Problems) {
         self.validate_bus(problems);
         if let Err(error) = tracing_subscriber::EnvFilter::builder().parse(&self.log.filter) {
@@ -205,14 +206,14 @@ impl CommonConfig {
         problems.namespace(
             "kubernetes.namespace",
             self.kubernetes.namespace.as_deref(),
-            "name a namespace, or remove the key for all of them",
+            "set a namespace, or remove the key to manage all namespaces",
         );
         if let Some(path) = self.kubernetes.kubeconfig.as_deref()
             && !path.is_file()
         {
             problems.add(
                 "kubernetes.kubeconfig",
-                "there is no such file",
+                "file not found",
                 "give the path of a kubeconfig file",
             );
         }
@@ -228,14 +229,14 @@ impl CommonConfig {
         if duration.subsec_nanos() != 0 {
             problems.add(
                 "leader.lease-duration",
-                "is no whole number of seconds, which a Lease has",
+                "must be a whole number of seconds",
                 "use a duration such as 5s",
             );
         }
         problems.namespace(
             "leader.namespace",
             self.leader.namespace.as_deref(),
-            "name a namespace, or remove the key for the pod's own",
+            "set a namespace, or remove the key to use the pod's namespace",
         );
     }
 
@@ -245,7 +246,7 @@ impl CommonConfig {
             problems.add(
                 "bus.urls",
                 "is empty",
-                "name at least one server, such as nats://nats:4222",
+                "list at least one server, such as nats://nats:4222",
             );
         }
         for url in &bus.urls {
@@ -253,12 +254,12 @@ impl CommonConfig {
             match rest {
                 None => problems.add(
                     "bus.urls",
-                    "an entry has no known scheme",
+                    "an entry has a missing or unsupported scheme",
                     "begin each with nats:// or tls://",
                 ),
                 Some(rest) if rest.contains('@') => problems.add(
                     "bus.urls",
-                    "an entry has a user in it, which would be logged",
+                    "an entry contains credentials, which would be logged",
                     "move user and password to bus.user and bus.password-file",
                 ),
                 Some("") => problems.add("bus.urls", "an entry has no host", "give nats://host:port"),
@@ -268,7 +269,7 @@ impl CommonConfig {
         if bus.user.is_some() != bus.password.is_set() {
             problems.add(
                 "bus.user",
-                "user and password go together",
+                "user and password must be set together",
                 "set both bus.user and bus.password-file, or neither",
             );
         }
@@ -276,7 +277,7 @@ impl CommonConfig {
 }
 
 impl BusConfig {
-    /// The password of [`BusConfig::user`] as it is now, also when its file is replaced. Needs a running tokio runtime.
+    /// The current password of [`BusConfig::user`], reloaded when its file changes. Requires a running tokio runtime.
     pub fn login_password(&self) -> Password {
         secret_file::follow(BUS_PASSWORD, &self.password, self.password_file.as_deref())
     }
@@ -287,7 +288,7 @@ fn read_secret(key: &str, path: Option<&Path>, secret: &mut Secret, problems: &m
     let Some(path) = path else { return };
     let file_key = format!("{key}-file");
     if secret.is_set() {
-        problems.add(&file_key, format!("{key} is set as well"), "keep one of the two");
+        problems.add(&file_key, format!("{key} is also set"), "set only one of the two");
         return;
     }
     match secret_file::read(path) {

@@ -1,7 +1,7 @@
-//! Durations in configuration: text with a unit in the notation of [`ConfigDuration`], such as `250ms`, `30s` or
-//! `1m30s`, and never a bare number.
+//! Durations in configuration: strings with a unit in the notation of [`ConfigDuration`], such as `250ms`, `30s` or
+//! `1m30s`. Bare numbers are rejected.
 //!
-//! Fields are plain [`std::time::Duration`]; say `#[serde(with = "bloodraven_service::config::duration")]` on them.
+//! Fields are plain [`std::time::Duration`]s annotated with `#[serde(with = "bloodraven_service::config::duration")]`.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use bloodraven_types::ConfigDuration;
 use serde::de::{Error, Visitor};
 use serde::{Deserializer, Serializer};
 
-/// Renders a duration the way the configuration reads it.
+/// Formats a duration in the configuration's notation.
 pub fn format(duration: Duration) -> String {
     ConfigDuration::new(duration).to_string()
 }
@@ -19,7 +19,7 @@ pub fn format(duration: Duration) -> String {
 ///
 /// # Errors
 ///
-/// Only those of the serializer.
+/// Returns the serializer's error.
 pub fn serialize<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(&format(*duration))
 }
@@ -28,7 +28,7 @@ pub fn serialize<S: Serializer>(duration: &Duration, serializer: S) -> Result<S:
 ///
 /// # Errors
 ///
-/// When the value is not a text with a unit.
+/// Fails if the value is not a string with a unit.
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     deserializer.deserialize_str(DurationVisitor)
 }

@@ -1,4 +1,4 @@
-//! The pipeline from sources to a checked configuration.
+//! Merges the configuration sources and validates the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,14 +11,15 @@ use super::show;
 use super::sources::{Setting, Sources};
 use super::{Config, VARIABLE_PREFIX, variable_name};
 
-/// A configuration that was loaded and found right.
+/// A loaded and validated configuration.
 #[derive(Clone, Debug)]
 pub struct Loaded<C> {
     /// The values.
     pub config: C,
     /// Which source set each key that is not at its default.
     pub origins: BTreeMap<String, Origin>,
-    /// Environment variables with our prefix that set nothing: a Service named `bloodraven` makes Kubernetes add some.
+    /// Environment variables with our prefix that match no key. Kubernetes injects some for a Service named
+    /// `bloodraven`.
     pub ignored_variables: Vec<String>,
 }
 
@@ -43,7 +44,7 @@ pub fn load<C: Config>(sources: &Sources) -> Result<Loaded<C>, ConfigErrors> {
     loader.finish(sources)
 }
 
-/// The state of one loading: what is merged so far and what was wrong so far.
+/// Loading state: the values merged and the problems found so far.
 struct Loader<C> {
     known: Dict,
     defaults: Figment,
@@ -62,11 +63,11 @@ impl<C: Config> Loader<C> {
             Err(error) => (None, error.to_string()),
         };
         let Some(known) = known else {
-            let message = format!("the defaults of this binary cannot be read: {reason}");
+            let message = format!("cannot read this binary's defaults: {reason}");
             return Err(ConfigErrors::of_source(
                 Origin::Default,
                 message,
-                "report this as a defect",
+                "report this as a bug",
             ));
         };
         let defaults = Figment::from(Layer {
@@ -85,7 +86,7 @@ impl<C: Config> Loader<C> {
         })
     }
 
-    /// Merges one setting, or notes why it cannot be.
+    /// Merges one setting, or records why it is invalid.
     fn apply(&mut self, setting: Setting) {
         match locate(&self.known, &setting.key) {
             Place::Value => self.apply_known(setting),
@@ -102,7 +103,8 @@ impl<C: Config> Loader<C> {
         let meant = match &setting.origin {
             Origin::Variable(name) => {
                 let misjoined = keys.iter().find(|key| joined(key) == joined(&setting.key));
-                // Kubernetes puts variables of its own there for a Service named bloodraven, and none has two underscores.
+                // Kubernetes injects variables for a Service named bloodraven. None of them contains a double
+                // underscore.
                 if misjoined.is_none() && !name.trim_start_matches(VARIABLE_PREFIX).contains("__") {
                     self.ignored_variables.push(name.clone());
                     return;
@@ -139,12 +141,12 @@ impl<C: Config> Loader<C> {
             }
         }
         if self.is_secret(key) {
-            // The text of a type error would quote the value.
-            let message = format!("must be a text, and not the {REDACTED} of a printed configuration");
+            // A type error's message would quote the secret.
+            let message = format!("must be a string, and not the {REDACTED} placeholder from a printed configuration");
             return self.refuse(
                 &setting,
                 message,
-                "put the secret itself there, or name its file".to_owned(),
+                "set the real secret, or the path of its file".to_owned(),
             );
         }
         let message = match first_error {
@@ -153,14 +155,14 @@ impl<C: Config> Loader<C> {
         };
         let fix = match self.known_value(key).map(show::toml) {
             Some(default) if default != "\"\"" => format!("give a value like the default, {default}"),
-            Some(_) | None => "correct the value, or remove it for the default".to_owned(),
+            Some(_) | None => "correct the value, or remove it to use the default".to_owned(),
         };
         self.refuse(&setting, message, fix);
     }
 
     fn refuse(&mut self, setting: &Setting, message: String, fix: String) {
         let Setting { key, origin, readings } = setting.clone();
-        // It is not known what an unknown key was meant to be: its value may be a secret.
+        // An unknown key may be a misspelled secret, so its value is not shown.
         let known = !matches!(locate(&self.known, &key), Place::Unknown);
         let value = readings.first().filter(|_| known).map(|value| self.shown(&key, value));
         self.refused.insert(key.clone());
@@ -173,7 +175,7 @@ impl<C: Config> Loader<C> {
         });
     }
 
-    /// Extracts what is merged, derives and validates it.
+    /// Extracts the merged configuration, fills in derived values and validates it.
     fn finish(mut self, sources: &Sources) -> Result<Loaded<C>, ConfigErrors> {
         let mut config = match self.merged.extract::<C>() {
             Ok(config) => config,
@@ -216,7 +218,8 @@ impl<C: Config> Loader<C> {
         })
     }
 
-    /// Adds a finding with its value and origin, unless its key was refused already: then its default was judged, which no source has set.
+    /// Adds a finding with its value and origin. Skips keys that were already rejected: validation saw their default,
+    /// not the value that the user set.
     fn note(&mut self, finding: Finding) {
         let Finding { key, message, fix } = finding;
         if self.refused.contains(&key) {
@@ -241,7 +244,7 @@ impl<C: Config> Loader<C> {
         }
     }
 
-    /// A value as text, without what is secret in it.
+    /// Formats a value with secrets redacted.
     fn shown(&self, key: &str, value: &Value) -> String {
         if self.is_secret(key) {
             return format!("\"{}\"", if value.as_str() == Some("") { "" } else { REDACTED });
@@ -259,7 +262,7 @@ impl<C: Config> Loader<C> {
         })?
     }
 
-    /// Whether the field at `key` is a [`super::Secret`]: a probe put there does not come out again.
+    /// Whether the field at `key` is a [`super::Secret`], detected by a probe value being redacted on serialization.
     fn is_secret(&self, key: &str) -> bool {
         let probe = Layer {
             origin: Origin::Default,
@@ -283,7 +286,7 @@ impl<C: Config> Loader<C> {
     }
 }
 
-/// Where a key leads among the known ones.
+/// The result of looking up a key among the known keys.
 enum Place {
     Value,
     Section,
@@ -297,7 +300,7 @@ fn locate(known: &Dict, key: &str) -> Place {
         match dict.get(name) {
             None => return Place::Unknown,
             Some(Value::Dict(_, inner)) if !inner.is_empty() => dict = inner,
-            // A map without entries takes any name, an absent optional section is judged by its own type.
+            // An empty map accepts any name. An unset optional section is validated by its own type.
             Some(Value::Dict(..) | Value::Empty(..)) => return Place::Value,
             Some(_) if names.next().is_none() => return Place::Value,
             Some(_) => return Place::Unknown,
@@ -306,12 +309,12 @@ fn locate(known: &Dict, key: &str) -> Place {
     Place::Section
 }
 
-/// A key without the difference between a section and a longer word, which one underscore too few blurs.
+/// Replaces section separators with hyphens, to match a variable that has `_` where `__` is required.
 fn joined(key: &str) -> String {
     key.replace('.', "-")
 }
 
-/// The known key that was probably meant: the same name elsewhere, or few typing errors away.
+/// The known key that was probably meant: a close spelling, or the same name in another section.
 fn nearest(key: &str, known: &[String]) -> Option<String> {
     let wanted = key.to_lowercase().replace('_', "-");
     let last = |key: &str| key.rsplit('.').next().map(str::to_owned);
@@ -344,7 +347,7 @@ fn nested(key: &str, value: Value) -> Dict {
     value.into_dict().unwrap_or_default()
 }
 
-/// The name of this host: a pod's name in a cluster.
+/// The host name, which is the pod name in Kubernetes.
 fn host_name(sources: &Sources) -> String {
     let variable = sources.variable("HOSTNAME").map(str::to_owned);
     let kernel = || {

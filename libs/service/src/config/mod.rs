@@ -1,16 +1,16 @@
-//! Configuration of a program.
+//! Configuration loading for all components.
 //!
 //! ```text
-//! defaults ─► file (TOML) ─► environment (BLOODRAVEN_…) ─► flags ─► derive ─► validate ─► the program's struct
-//!                                                                  every problem of every step, at once ─► exit 64
+//! defaults ─► file (TOML) ─► environment (BLOODRAVEN_…) ─► flags ─► derive ─► validate ─► the config struct
+//!                                                                  all problems, reported together ─► exit 64
 //! ```
 //!
-//! - Keys are kebab-case and dotted: `mysql.connect-timeout`. The file says `[mysql]` and `connect-timeout = "3s"`, the
-//!   environment `BLOODRAVEN_MYSQL__CONNECT_TIMEOUT=3s`, the command line `--set mysql.connect-timeout=3s`.
-//! - A program's struct derives `Serialize` and `Deserialize` with `#[serde(default, rename_all = "kebab-case")]`, flattens
-//!   [`CommonConfig`] and implements [`Config`]. Its defaults are the list of the known keys: whatever is not in them is an
-//!   unknown key (an empty map among them accepts any key below it).
-//! - Durations say their unit ([`duration`]), secrets are [`Secret`].
+//! - Keys are kebab-case and dotted: `mysql.connect-timeout`. Set one as `connect-timeout = "3s"` under `[mysql]` in
+//!   the file, as `BLOODRAVEN_MYSQL__CONNECT_TIMEOUT=3s`, or with `--set mysql.connect-timeout=3s`.
+//! - A component's struct derives `Serialize` and `Deserialize` with `#[serde(default, rename_all = "kebab-case")]`,
+//!   flattens [`CommonConfig`] and implements [`Config`]. Its defaults define the known keys, and any other key is
+//!   rejected. An empty map in the defaults accepts any key below it.
+//! - Durations need a unit ([`duration`]). Secrets use [`Secret`].
 
 mod common;
 pub mod duration;
@@ -32,7 +32,7 @@ pub use sources::{Setting, Sources};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The configuration struct of a program.
+/// A component's configuration struct.
 pub trait Config: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The shared sections.
     fn common(&self) -> &CommonConfig;
@@ -40,13 +40,13 @@ pub trait Config: Clone + Default + Serialize + DeserializeOwned + Send + Sync +
     /// The shared sections, for the loader.
     fn common_mut(&mut self) -> &mut CommonConfig;
 
-    /// Adds everything that is wrong with the program's own keys, and asks for the shared ones it needs.
+    /// Validates the component's own keys and requires the shared keys that it needs.
     fn validate(&self, problems: &mut Problems) {
         let _ = problems;
     }
 }
 
-/// For a program without keys of its own.
+/// For components that have only the shared keys.
 impl Config for CommonConfig {
     fn common(&self) -> &CommonConfig {
         self
@@ -57,7 +57,7 @@ impl Config for CommonConfig {
     }
 }
 
-/// What every environment variable of Bloodraven begins with.
+/// Prefix of all Bloodraven environment variables.
 const VARIABLE_PREFIX: &str = "BLOODRAVEN_";
 
 /// The environment variable that sets `key`.

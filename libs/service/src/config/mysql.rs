@@ -1,4 +1,4 @@
-//! The section `mysql`: accounts, bounds and encryption of the sessions on MySQL servers.
+//! The `mysql` section: accounts, timeouts and TLS for MySQL connections.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::{Problems, Secret, duration, secret_file};
 pub(super) const MYSQL_PASSWORD: &str = "mysql.password";
 pub(super) const REPLICATION_PASSWORD: &str = "mysql.replication-password";
 
-/// `mysql`: accounts and bounds for the sessions on all servers of all groups.
+/// `mysql`: accounts and timeouts for connections to all servers of all groups.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub struct MysqlConfig {
@@ -20,54 +20,56 @@ pub struct MysqlConfig {
     pub user: String,
     /// Password of the administrative account.
     pub password: Secret,
-    /// File whose text is that password.
+    /// File containing the password of the administrative account.
     pub password_file: Option<PathBuf>,
-    /// Account that replicas use on their source.
+    /// Account that replicas use to connect to their source.
     pub replication_user: String,
     /// Password of the replication account.
     pub replication_password: Secret,
-    /// File whose text is that password.
+    /// File containing the password of the replication account.
     pub replication_password_file: Option<PathBuf>,
-    /// Bound on opening and authenticating a session.
+    /// Timeout for connecting and authenticating.
     #[serde(with = "duration")]
     pub connect_timeout: Duration,
-    /// Bound on one statement, unless the step has a tighter one of its own.
+    /// Timeout for one statement, unless the step has a shorter one.
     #[serde(with = "duration")]
     pub statement_timeout: Duration,
-    /// Encryption of the sessions.
+    /// TLS for connections to MySQL.
     pub tls: MysqlTlsConfig,
-    /// Encryption between replicas and their source.
+    /// TLS between replicas and their source.
     pub replication_tls: ReplicationTlsConfig,
-    /// The hosts that a group's spec may lead the programs to, be it for a MySQL server, a cache, a sidecar or a name server: names,
-    /// `*.db.example.com`, addresses and networks. Default: every host.
+    /// Hosts in a group's spec that the components may connect to (MySQL servers, caches, sidecars and name servers):
+    /// names, patterns such as `*.db.example.com`, addresses and networks. Default: all hosts.
     pub allowed_hosts: Vec<String>,
 }
 
-/// `mysql.tls`: encryption of MySQL sessions. The files are on this program's host.
+/// `mysql.tls`: TLS for connections to MySQL. The files are on this component's host.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub struct MysqlTlsConfig {
-    /// How much is asked of the server.
+    /// Whether TLS is required and how the server certificate is verified.
     pub mode: TlsMode,
-    /// Certificates (PEM) to trust, for the two modes that verify.
+    /// CA certificates (PEM) to trust in the `verify-ca` and `verify-identity` modes.
     pub ca_file: Option<PathBuf>,
-    /// Certificate (PEM) to show, for accounts that require one (`REQUIRE X509`).
+    /// Client certificate (PEM), for accounts with `REQUIRE X509`.
     pub cert_file: Option<PathBuf>,
-    /// Key (PEM) of that certificate.
+    /// Private key (PEM) of the client certificate.
     pub key_file: Option<PathBuf>,
 }
 
-/// `mysql.replication-tls`: encryption between replicas and their source. The files are on the MySQL servers' hosts.
+/// `mysql.replication-tls`: TLS between replicas and their source. The files are on the MySQL hosts.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub struct ReplicationTlsConfig {
-    /// How much is asked of the source. Default: as `mysql.tls.mode`, and `required` where that is `disabled`.
+    /// Whether TLS is required and how the source's certificate is verified. Default: `mysql.tls.mode`, or `required`
+    /// if that is `disabled`.
     pub mode: Option<TlsMode>,
-    /// Certificates (PEM) that replicas trust, for the two modes that verify. Default: the path of `mysql.tls.ca-file`.
+    /// CA certificates (PEM) that replicas trust in the `verify-ca` and `verify-identity` modes. Default: the path in
+    /// `mysql.tls.ca-file`.
     pub ca_file: Option<PathBuf>,
-    /// Certificate (PEM) that replicas show, where the replication account requires one (`REQUIRE X509`).
+    /// Client certificate (PEM) for replicas, if the replication account has `REQUIRE X509`.
     pub cert_file: Option<PathBuf>,
-    /// Key (PEM) of that certificate.
+    /// Private key (PEM) of the client certificate.
     pub key_file: Option<PathBuf>,
 }
 
@@ -90,7 +92,7 @@ impl Default for MysqlConfig {
 }
 
 impl MysqlConfig {
-    /// How replicas are to be connected to their source.
+    /// The TLS settings for the replication channel.
     pub fn channel_tls(&self) -> ChannelTls {
         let own = &self.replication_tls;
         let mode = own.mode.unwrap_or(self.tls.mode.max(TlsMode::Required));
@@ -104,26 +106,26 @@ impl MysqlConfig {
         }
     }
 
-    /// The administrative account's password as it is now, also when its file is replaced. Needs a running tokio runtime.
+    /// The administrative account's current password, reloaded when its file changes. Requires a running tokio runtime.
     pub fn admin_password(&self) -> Password {
         secret_file::follow(MYSQL_PASSWORD, &self.password, self.password_file.as_deref())
     }
 
-    /// The same for the replication account.
+    /// The replication account's current password, reloaded when its file changes. Requires a running tokio runtime.
     pub fn replica_password(&self) -> Password {
         let file = self.replication_password_file.as_deref();
         secret_file::follow(REPLICATION_PASSWORD, &self.replication_password, file)
     }
 
-    /// Which hosts of a spec may be connected to.
+    /// The hosts in a spec that may be connected to.
     ///
     /// # Errors
-    /// When an entry is no pattern, which validation refuses.
+    /// Fails if an entry is not a valid pattern. Validation rejects such entries.
     pub fn allowed_hosts(&self) -> Result<AllowedHosts, InvalidPattern> {
         AllowedHosts::parse(&self.allowed_hosts)
     }
 
-    /// Checks what holds for every program, also for one that talks to no MySQL server.
+    /// Runs the checks that apply to every component, including those that never connect to MySQL.
     pub(super) fn validate(&self, problems: &mut Problems) {
         let [shortest, longest] = [Duration::from_millis(1), Duration::from_secs(300)];
         problems.duration_within("mysql.connect-timeout", self.connect_timeout, shortest, longest);
@@ -131,7 +133,7 @@ impl MysqlConfig {
         if !self.tls.mode.verifies() && self.tls.ca_file.is_some() {
             problems.add(
                 "mysql.tls.ca-file",
-                "is given but nothing is verified",
+                "is set, but the TLS mode does not verify certificates",
                 "set mysql.tls.mode = \"verify-identity\"",
             );
         }
@@ -144,7 +146,7 @@ impl MysqlConfig {
         }
     }
 
-    /// For programs that talk to MySQL: the administrative account must be complete.
+    /// Requires a complete administrative account and valid TLS settings, for components that connect to MySQL.
     pub fn require_admin(&self, problems: &mut Problems) {
         problems.require("mysql.user", !self.user.is_empty());
         problems.require(MYSQL_PASSWORD, self.password.is_set());
@@ -152,7 +154,7 @@ impl MysqlConfig {
         self.replication_tls.validate(self.channel_tls(), problems);
     }
 
-    /// For programs that set up replication: the replication account must be complete.
+    /// Requires a complete replication account, for components that configure replication.
     pub fn require_replication(&self, problems: &mut Problems) {
         problems.require("mysql.replication-user", !self.replication_user.is_empty());
         problems.require(REPLICATION_PASSWORD, self.replication_password.is_set());
@@ -160,12 +162,12 @@ impl MysqlConfig {
 }
 
 impl MysqlTlsConfig {
-    /// For programs that connect by it: what it needs is there. `section` is the name of this section.
+    /// Checks that the files needed by the mode are configured and exist. `section` is the key prefix for messages.
     pub fn validate(&self, section: &str, problems: &mut Problems) {
         if self.mode.verifies() && self.ca_file.is_none() {
-            no_authority(section, self.mode, problems);
+            report_missing_ca(section, self.mode, problems);
         }
-        certificate(section, self.mode, (&self.cert_file, &self.key_file), problems);
+        validate_certificate(section, self.mode, (&self.cert_file, &self.key_file), problems);
         for (name, file) in [
             ("ca-file", &self.ca_file),
             ("cert-file", &self.cert_file),
@@ -173,28 +175,28 @@ impl MysqlTlsConfig {
         ] {
             if file.as_ref().is_some_and(|file| !file.is_file()) {
                 let key = format!("{section}.{name}");
-                problems.add(&key, "there is no such file", "mount the file or correct the path");
+                problems.add(&key, "file not found", "mount the file or correct the path");
             }
         }
     }
 }
 
 impl ReplicationTlsConfig {
-    /// `channel` is what follows from this section and `mysql.tls` together.
+    /// `channel` is the effective configuration from this section and `mysql.tls`.
     fn validate(&self, channel: ChannelTls, problems: &mut Problems) {
         const SECTION: &str = "mysql.replication-tls";
-        // Without a word about replicas the problem is that of `mysql.tls`.
+        // If the mode is inherited, the problem is reported for `mysql.tls` instead.
         if channel.mode.verifies() && channel.authority.is_none() && self.mode.is_some() {
-            no_authority(SECTION, channel.mode, problems);
+            report_missing_ca(SECTION, channel.mode, problems);
         }
         if !channel.mode.verifies() && self.ca_file.is_some() {
             problems.add(
                 "mysql.replication-tls.ca-file",
-                "is given but nothing is verified",
+                "is set, but the TLS mode does not verify certificates",
                 "set mysql.replication-tls.mode = \"verify-identity\"",
             );
         }
-        certificate(SECTION, channel.mode, (&self.cert_file, &self.key_file), problems);
+        validate_certificate(SECTION, channel.mode, (&self.cert_file, &self.key_file), problems);
         for (name, file) in [
             ("ca-file", &self.ca_file),
             ("cert-file", &self.cert_file),
@@ -203,23 +205,23 @@ impl ReplicationTlsConfig {
             if file.as_ref().is_some_and(|file| !file.is_absolute()) {
                 problems.add(
                     &format!("{SECTION}.{name}"),
-                    "is no absolute path",
-                    "give the whole path that the file has on the MySQL servers' hosts",
+                    "must be an absolute path",
+                    "give the file's full path on the MySQL hosts",
                 );
             }
         }
     }
 }
 
-fn no_authority(section: &str, mode: TlsMode, problems: &mut Problems) {
+fn report_missing_ca(section: &str, mode: TlsMode, problems: &mut Problems) {
     problems.add(
         &format!("{section}.ca-file"),
-        format!("is missing, and {mode} checks certificates by it"),
-        "give the file (PEM) of the authority that signs the servers' certificates",
+        format!("is not set, but {mode} needs it to verify certificates"),
+        "give the path of the CA certificate (PEM) that signs the server certificates",
     );
 }
 
-fn certificate(
+fn validate_certificate(
     section: &str,
     mode: TlsMode,
     (file, key): (&Option<PathBuf>, &Option<PathBuf>),
@@ -228,10 +230,10 @@ fn certificate(
     let name = format!("{section}.cert-file");
     if file.is_some() != key.is_some() {
         let fix = format!("set both {section}.cert-file and {section}.key-file, or neither");
-        problems.add(&name, "certificate and key go together", fix);
+        problems.add(&name, "certificate and key must be set together", fix);
     }
     if mode == TlsMode::Disabled && file.is_some() {
         let fix = format!("set {section}.mode = \"verify-identity\"");
-        problems.add(&name, "is given but nothing is encrypted", fix);
+        problems.add(&name, "is set, but TLS is disabled", fix);
     }
 }

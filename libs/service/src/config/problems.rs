@@ -1,4 +1,4 @@
-//! What is wrong with a configuration: all of it at once, each with key, value, origin and fix.
+//! Configuration problems. All are reported together, each with its key, value, origin and fix.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ pub enum Origin {
     File(PathBuf),
     /// An environment variable.
     Variable(String),
-    /// A flag of the command line.
+    /// A command-line flag.
     Flag(String),
 }
 
@@ -32,18 +32,18 @@ impl fmt::Display for Origin {
     }
 }
 
-/// One thing that is wrong.
+/// One configuration problem.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     /// The key, dotted; empty when the whole source could not be read.
     pub key: String,
-    /// The value found, secrets redacted; none when there is none.
+    /// The value, if any, with secrets redacted.
     pub value: Option<String>,
     /// Which source set it.
     pub origin: Origin,
-    /// What is wrong, as the end of a sentence.
+    /// The problem, phrased to follow the key.
     pub message: String,
-    /// What to do about it.
+    /// How to fix the problem.
     pub fix: String,
 }
 
@@ -69,7 +69,7 @@ impl fmt::Display for Problem {
 pub struct ConfigErrors {
     /// Never empty.
     pub problems: Vec<Problem>,
-    /// The configuration as far as it could be read, printed.
+    /// The part of the configuration that could be read, formatted as TOML.
     pub effective: Option<String>,
 }
 
@@ -105,7 +105,7 @@ impl fmt::Display for ConfigErrors {
     }
 }
 
-/// Collects what `derive` and `validate` find. Value and origin are added by the loader.
+/// Collects the findings of `derive` and `validate`. The loader adds each value and origin.
 #[derive(Debug, Default)]
 pub struct Problems {
     pub(super) findings: Vec<Finding>,
@@ -120,7 +120,7 @@ pub(super) struct Finding {
 }
 
 impl Problems {
-    /// Notes that something is wrong with the value at the dotted, kebab-case `key`.
+    /// Records a problem with the value at the dotted, kebab-case `key`.
     pub fn add(&mut self, key: &str, message: impl Into<String>, fix: impl Into<String>) {
         self.findings.push(Finding {
             key: key.to_owned(),
@@ -129,19 +129,19 @@ impl Problems {
         });
     }
 
-    /// Notes that a value is missing unless it is `present`.
+    /// Records a missing value unless `present` is true.
     pub fn require(&mut self, key: &str, present: bool) {
         if !present {
             let variable = super::variable_name(key);
             self.add(
                 key,
-                "is not set and this binary needs it",
+                "is required but not set",
                 format!("set it in the file or as {variable}"),
             );
         }
     }
 
-    /// Notes a duration outside of its bounds.
+    /// Records a problem if the duration is out of range.
     pub fn duration_within(&mut self, key: &str, value: Duration, shortest: Duration, longest: Duration) {
         if value < shortest || value > longest {
             let [from, to] = [duration::format(shortest), duration::format(longest)];
@@ -149,7 +149,8 @@ impl Problems {
         }
     }
 
-    /// Notes the name of a namespace that cannot exist: nothing would ever be found there. `otherwise` is what to do with an empty one.
+    /// Records a problem if `value` is not a valid namespace name, since nothing would ever be found there. `otherwise`
+    /// is the suggested fix.
     pub fn namespace(&mut self, key: &str, value: Option<&str>, otherwise: &str) {
         match value {
             None => {}

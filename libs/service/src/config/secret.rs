@@ -1,27 +1,27 @@
-//! A secret in configuration: read as text, never written as anything but [`REDACTED`].
+//! A configured secret: read as a string, and always serialized as [`REDACTED`].
 
 use secrecy::{ExposeSecret, SecretString};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// What stands for a secret that is set wherever configuration is printed.
+/// Placeholder for a secret in printed configuration.
 pub const REDACTED: &str = "[redacted]";
 
-/// A password or token. Unset is the empty text, so that a section has the same keys whether or not it is given.
+/// A password or token. The empty string means unset, so that a section has the same keys either way.
 #[derive(Clone, Debug, Default)]
 pub struct Secret(SecretString);
 
 impl Secret {
-    /// Wraps a secret text.
+    /// Wraps a secret string.
     pub fn new(text: impl Into<String>) -> Self {
         Self(SecretString::from(text.into()))
     }
 
-    /// Whether there is anything in it.
+    /// Whether the secret is non-empty.
     pub fn is_set(&self) -> bool {
         !self.0.expose_secret().is_empty()
     }
 
-    /// The text itself, for handing to a client. Must not be logged or stored.
+    /// The plaintext, for passing to a client. Must not be logged or stored.
     pub fn expose(&self) -> &str {
         self.0.expose_secret()
     }
@@ -44,7 +44,7 @@ impl<'de> Deserialize<'de> for Secret {
         let text = String::deserialize(deserializer)?;
         if text == REDACTED {
             return Err(serde::de::Error::custom(
-                "a printed configuration has no secrets in it, put the real one here",
+                "this is the placeholder from a printed configuration; set the real secret",
             ));
         }
         Ok(Self::new(text))

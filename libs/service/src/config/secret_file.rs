@@ -1,6 +1,6 @@
-//! A password that follows its file: no program is restarted when an administrator or a tool replaces it.
+//! A password that is reloaded from its file, so that rotating it needs no restart.
 //!
-//! The file is read beside the work and not at a login: a disk that hangs must not hold up a fence.
+//! The file is read in the background and not when connecting, because a hung disk must not delay a fence.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, Weak};
@@ -11,17 +11,18 @@ use secrecy::{ExposeSecret as _, SecretString};
 
 use super::Secret;
 
-/// How often the file is looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// How often the file is read.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 struct SecretFile {
-    /// The key of the configuration, for messages.
+    /// The configuration key, for messages.
     key: &'static str,
     path: PathBuf,
     current: RwLock<SecretString>,
 }
 
-/// The password that was configured; where it came from a file it is what the file says, within seconds. Needs a running tokio runtime.
+/// Returns the configured password. If it came from a file, changes to the file take effect within seconds. Requires a
+/// running tokio runtime.
 pub(super) fn follow(key: &'static str, secret: &Secret, path: Option<&Path>) -> Password {
     let secret = SecretString::from(secret.clone());
     let Some(path) = path else {
@@ -32,17 +33,17 @@ pub(super) fn follow(key: &'static str, secret: &Secret, path: Option<&Path>) ->
         path: path.to_owned(),
         current: RwLock::new(secret),
     });
-    tokio::spawn(look_again(Arc::downgrade(&file)));
+    tokio::spawn(poll_file(Arc::downgrade(&file)));
     Password::new(move || file.now())
 }
 
-/// Reads a secret from its file, without the line break that editors leave at its end.
+/// Reads a secret from its file and strips trailing newlines.
 ///
 /// # Errors
-/// With what is wrong, and nothing of the content.
+/// Fails if the file is unreadable, empty or not plain UTF-8. The error never includes the content.
 pub(super) fn read(path: &Path) -> Result<Secret, Unusable> {
     let bytes = std::fs::read(path).map_err(Unusable::Unreadable)?;
-    let text = plain(&bytes).map_err(Unusable::Encoded)?;
+    let text = decode_utf8(&bytes).map_err(Unusable::Encoded)?;
     let secret = Secret::new(text.trim_end_matches(['\r', '\n']));
     if secret.is_set() {
         Ok(secret)
@@ -51,34 +52,34 @@ pub(super) fn read(path: &Path) -> Result<Secret, Unusable> {
     }
 }
 
-/// The text, or what PowerShell's `>` or Notepad has made of it: a server would be sent their marks as a part of the password. kubectl-bloodraven
-/// says the same of the files that it is given.
-fn plain(bytes: &[u8]) -> Result<&str, &'static str> {
+/// Decodes plain UTF-8, or names the encoding that PowerShell's `>` or Notepad produced. Otherwise their extra bytes
+/// would be sent to the server as part of the password. kubectl-bloodraven applies the same check to its files.
+fn decode_utf8(bytes: &[u8]) -> Result<&str, &'static str> {
     match (bytes, std::str::from_utf8(bytes)) {
         ([0xff, 0xfe, ..] | [0xfe, 0xff, ..], _) => Err("is UTF-16 text"),
-        (_, Err(_)) => Err("is no UTF-8 text"),
+        (_, Err(_)) => Err("is not UTF-8 text"),
         (_, Ok(text)) if text.contains('\0') => Err("is UTF-16 text"),
         (_, Ok(text)) if text.starts_with('\u{feff}') => Err("begins with a byte order mark"),
         (_, Ok(text)) => Ok(text),
     }
 }
 
-/// Why a file gives no secret.
+/// Why a secret file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Unusable {
-    /// The system does not give its content.
-    #[error("cannot read it: {0}")]
+    /// Reading the file failed.
+    #[error("cannot read the file: {0}")]
     Unreadable(std::io::Error),
-    /// It is no plain UTF-8 text.
+    /// The file is not plain UTF-8.
     #[error("the file {0}")]
     Encoded(&'static str),
-    /// There is nothing in it.
+    /// The file is empty.
     #[error("the file is empty")]
     Empty,
 }
 
 impl Unusable {
-    /// What to do about it.
+    /// How to fix the problem.
     pub(super) const fn fix(&self) -> &'static str {
         match self {
             Self::Unreadable(_) => "mount the file or correct the path",
@@ -90,12 +91,12 @@ impl Unusable {
 
 impl SecretFile {
     fn now(&self) -> SecretString {
-        // It is replaced as a whole, so a thread that panicked leaves nothing half done.
+        // The value is replaced as a whole, so a poisoned lock cannot hold a partial update.
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Takes over what the file says now. Whether that is news.
-    fn look(&self) -> Result<bool, Unusable> {
+    /// Reloads the password from the file and returns whether it changed.
+    fn reload(&self) -> Result<bool, Unusable> {
         let found = SecretString::from(read(&self.path)?);
         if found.expose_secret() == self.now().expose_secret() {
             return Ok(false);
@@ -105,34 +106,38 @@ impl SecretFile {
     }
 }
 
-/// Looks at the file for as long as a client has the password.
-async fn look_again(file: Weak<SecretFile>) {
-    let mut complaint = None;
+/// Polls the file until the last client drops the password.
+async fn poll_file(file: Weak<SecretFile>) {
+    let mut last_warning = None;
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(RELOAD_INTERVAL).await;
         let Some(file) = file.upgrade() else { return };
         let (key, path) = (file.key, file.path.display().to_string());
-        let looked = tokio::task::spawn_blocking(move || file.look()).await;
-        match looked {
-            Ok(Ok(is_news)) => {
-                complaint = None;
-                if is_news {
-                    tracing::info!(key, path, "a password was replaced; the next login uses it");
+        let reloaded = tokio::task::spawn_blocking(move || file.reload()).await;
+        match reloaded {
+            Ok(Ok(has_changed)) => {
+                last_warning = None;
+                if has_changed {
+                    tracing::info!(
+                        key,
+                        path,
+                        "a password was replaced; new connections use the new password"
+                    );
                 }
             }
             Ok(Err(error)) => {
                 let text = format!("{error}; {}", error.fix());
-                if complaint.as_ref() != Some(&text) {
+                if last_warning.as_ref() != Some(&text) {
                     tracing::warn!(
                         key,
                         path,
                         error = text,
-                        "the file of a password cannot be used; the password stays as it was"
+                        "cannot use the password file; keeping the previous password"
                     );
-                    complaint = Some(text);
+                    last_warning = Some(text);
                 }
             }
-            Err(error) => tracing::warn!(key, path, %error, "the file of a password was not looked at"),
+            Err(error) => tracing::warn!(key, path, %error, "failed to check the password file"),
         }
     }
 }
@@ -141,8 +146,8 @@ async fn look_again(file: Weak<SecretFile>) {
 mod tests {
     use super::*;
 
-    async fn becomes(password: &Password, expected: &str) {
-        let waited = tokio::time::timeout(LOOK_EVERY * 10, async {
+    async fn wait_for_password(password: &Password, expected: &str) {
+        let waited = tokio::time::timeout(RELOAD_INTERVAL * 10, async {
             while password.now().expose_secret() != expected {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
@@ -150,45 +155,47 @@ mod tests {
         assert!(waited.await.is_ok(), "the password did not become {expected:?}");
     }
 
-    /// A replaced file is the next password, also when it was moved into place; one that is gone or empty leaves the former in force.
+    /// Replacing the file changes the password, including by rename. A missing or empty file keeps the previous
+    /// password.
     #[tokio::test(flavor = "multi_thread")]
     async fn a_password_follows_its_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("password");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("password");
         std::fs::write(&path, "first\n").unwrap();
         let password = follow("mysql.password", &read(&path).unwrap(), Some(&path));
         assert_eq!(password.now().expose_secret(), "first");
-        std::fs::write(folder.path().join("next"), "second\r\n").unwrap();
-        std::fs::rename(folder.path().join("next"), &path).unwrap();
-        becomes(&password, "second").await;
+        std::fs::write(directory.path().join("next"), "second\r\n").unwrap();
+        std::fs::rename(directory.path().join("next"), &path).unwrap();
+        wait_for_password(&password, "second").await;
         let file = SecretFile {
             key: "mysql.password",
             path: path.clone(),
             current: RwLock::new("second".into()),
         };
         std::fs::write(&path, "\n").unwrap();
-        assert!(matches!(file.look(), Err(Unusable::Empty)));
+        assert!(matches!(file.reload(), Err(Unusable::Empty)));
         std::fs::remove_file(&path).unwrap();
-        assert!(matches!(file.look(), Err(Unusable::Unreadable(_))));
+        assert!(matches!(file.reload(), Err(Unusable::Unreadable(_))));
         assert_eq!(file.now().expose_secret(), "second");
         std::fs::write(&path, "third").unwrap();
-        becomes(&password, "third").await;
+        wait_for_password(&password, "third").await;
     }
 
-    /// A password in another encoding is refused by its name with the way out, and no mark of an editor is sent to a server.
+    /// A password in another encoding is rejected with the encoding's name and a fix, so no byte order mark reaches a
+    /// server.
     #[test]
     fn a_password_in_another_encoding_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("password");
-        for (bytes, told) in [
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("password");
+        for (bytes, expected) in [
             (&b"\xef\xbb\xbfsecret"[..], "the file begins with a byte order mark"),
             (b"\xff\xfes\0e\0c\0", "the file is UTF-16 text"),
             (b"s\0e\0c\0", "the file is UTF-16 text"),
-            (b"caf\xe9", "the file is no UTF-8 text"),
+            (b"caf\xe9", "the file is not UTF-8 text"),
         ] {
             std::fs::write(&path, bytes).unwrap();
             let error = read(&path).unwrap_err();
-            assert_eq!(error.to_string(), told);
+            assert_eq!(error.to_string(), expected);
             assert!(error.fix().contains("save it as UTF-8"), "{}", error.fix());
         }
         std::fs::write(&path, "caf\u{e9}").unwrap();

@@ -1,4 +1,4 @@
-//! Reads the three sources that can set a key (file, environment, flags) into one list of [`Setting`]s, weakest first.
+//! Reads the file, the environment and the flags into one list of [`Setting`]s, lowest precedence first.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -17,8 +17,8 @@ const FILE_VARIABLE: &str = "BLOODRAVEN_CONFIG";
 pub struct Setting {
     pub(super) key: String,
     pub(super) origin: Origin,
-    /// The readings of what was written, likeliest first: text from the environment or a flag may be meant as text, as a
-    /// number or as a list, and only the field's type can tell.
+    /// Possible interpretations of the value, most likely first. Text from the environment or a flag may be a string, a
+    /// number or a list, and only the field's type decides which.
     pub(super) readings: Vec<Value>,
 }
 
@@ -44,19 +44,19 @@ impl Setting {
     }
 }
 
-/// Everything that can set a key. Values, not the process, so that tests need no environment of their own.
+/// All sources of settings. They are held as values so that tests do not depend on the process environment.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     /// The file named by `--config`.
     pub file: Option<PathBuf>,
     /// The environment variables of the process.
     pub variables: Vec<(String, String)>,
-    /// What flags set.
+    /// The settings from command-line flags.
     pub flags: Vec<Setting>,
 }
 
 impl Sources {
-    /// The variables of this process, no file and no flags. Variables that are not Unicode are not ours and are left out.
+    /// This process's environment, with no file and no flags. Variables that are not valid Unicode are skipped.
     pub fn from_process() -> Self {
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
@@ -75,7 +75,7 @@ impl Sources {
             .map(|(_, value)| value.as_str())
     }
 
-    /// All settings, weakest first, or why the file cannot be read.
+    /// All settings, lowest precedence first. Fails if the file cannot be read.
     pub(super) fn settings(&self, known: &Dict) -> Result<Vec<Setting>, ConfigErrors> {
         let named = self
             .variable(FILE_VARIABLE)
@@ -105,27 +105,27 @@ impl Sources {
     }
 }
 
-/// Reads the file into one setting for each value, going down only where `known` has a section too.
+/// Reads the file into one setting per value, descending only into sections that exist in `known`.
 fn from_file(path: &Path, known: &Dict) -> Result<Vec<Setting>, ConfigErrors> {
     let origin = Origin::File(path.to_owned());
     let problem = |message: String, fix: &str| ConfigErrors::of_source(origin.clone(), message, fix);
     let text = std::fs::read_to_string(path).map_err(|error| {
         if error.kind() == ErrorKind::InvalidData {
-            return problem("it is not UTF-8 text".to_owned(), "save it as UTF-8");
+            return problem("the file is not UTF-8 text".to_owned(), "save it as UTF-8");
         }
         problem(
-            format!("cannot read it: {error}"),
+            format!("cannot read the file: {error}"),
             "correct the path given by --config or BLOODRAVEN_CONFIG",
         )
     })?;
-    // UTF-16 without a byte order mark is valid UTF-8 for as long as it has only ASCII.
+    // ASCII text encoded as UTF-16 without a byte order mark is also valid UTF-8.
     if text.contains('\0') {
-        return Err(problem("it is UTF-16 text".to_owned(), "save it as UTF-8"));
+        return Err(problem("the file is UTF-16 text".to_owned(), "save it as UTF-8"));
     }
     let dict: Dict = Toml::from_str(&text).map_err(|error| {
         problem(
             error.to_string().trim_end().replace('\n', "\n    "),
-            "correct the TOML syntax there",
+            "correct the TOML syntax",
         )
     })?;
     let mut settings = Vec::new();
@@ -153,10 +153,10 @@ fn flatten(prefix: &str, dict: &Dict, known: &Dict, origin: &Origin, settings: &
     }
 }
 
-/// The ways to read a text: as it stands, as a value of TOML's kind, as a list with commas.
+/// The interpretations of `text`: as a string, as a TOML-like value, and as a comma-separated list.
 fn readings(text: &str) -> Vec<Value> {
     let mut readings = vec![Value::from(text)];
-    // Parsing into a figment value cannot fail: what is nothing else is text.
+    // Parsing into a figment value cannot fail: it falls back to a string.
     if let Ok(parsed) = text.parse::<Value>()
         && parsed.as_str().is_none()
     {

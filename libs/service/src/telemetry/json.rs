@@ -16,7 +16,7 @@ use tracing_subscriber::registry::LookupSpan;
 use crate::clock;
 use crate::error::chain;
 
-/// Keys that the layer writes itself, and what a field of that name becomes.
+/// Keys reserved by the layer, and the replacement key for a field with the same name.
 const OWN_KEYS: [(&str, &str); 4] = [
     ("time", "fieldTime"),
     ("level", "fieldLevel"),
@@ -95,12 +95,13 @@ where
         event.record(&mut Collector(&mut fields));
         let metadata = event.metadata();
         let line = line((self.time)(), metadata.level().as_str(), metadata.target(), fields);
-        // There is nowhere left to say that a log line cannot be written.
+        // A failure to write a log line cannot be reported anywhere.
         let _ = self.writer.make_writer_for(metadata).write_all(line.as_bytes());
     }
 }
 
-/// Puts the line together. `serde_json`'s map would sort its keys, and an administrator reads the first four first.
+/// Formats the line by hand, because `serde_json`'s map would sort the keys and the four most important must come
+/// first.
 fn line(time: String, level: &str, logger: &str, mut fields: Map<String, Value>) -> String {
     let message = fields.remove("message").unwrap_or_else(|| Value::from(""));
     let group = fields.remove("fg");

@@ -1,13 +1,13 @@
-//! Logs. A line is an event; the fields of its spans come with it, so the failover group of a run is given once, on the span.
+//! Logging. Each line is one event plus the fields of its spans, so a run's failover group is set once, on the span.
 //!
 //! ```text
 //! {"time":"2026-12-01T10:00:00.123456Z","level":"INFO","msg":"promotion confirmed: site is writable","fg":"default/orders",
 //!  "logger":"bloodraven_promoter::promote","binary":"promoter","runId":"…","site":"west"}
 //! ```
 //!
-//! `time`, `level`, `msg` and `fg` (the failover group, `namespace/name`) come first and in this order; keys are camelCase,
-//! also where the code says `run_id`. `error` fields carry the whole chain of causes. `msg` texts are stable, what varies is a
-//! field. Lines go to the standard error stream.
+//! `time`, `level`, `msg` and `fg` (the failover group, `namespace/name`) come first, in this order. Keys are
+//! camelCase, even where the code uses `run_id`. `error` fields carry the whole chain of causes. `msg` is constant, and
+//! variable data goes in fields. Lines are written to standard error.
 
 mod json;
 
@@ -23,12 +23,14 @@ use tracing_subscriber::{EnvFilter, Layer};
 
 use crate::config::{LogConfig, LogFormat};
 
-/// What client libraries would log by themselves, of requests whose callers log what becomes of them: a refusal that is
-/// expected, or an outage that is waited out, is no error. The configured filter goes before it.
+/// Silences client libraries' own logging of failed requests. Callers log the outcome, and an expected rejection or a
+/// transient outage is not an error. The configured filter takes precedence.
 const QUIET: &str = "kube_client::client::builder=off";
 
-/// The crates that held the programs' steps in the first release, and where these are. Filters by the old names still work.
-const MOVED: [(&str, &str); 10] = [
+/// Log targets of earlier releases, and their current names. Filters that use the old names still work.
+const MOVED: [(&str, &str); 12] = [
+    ("bloodraven_sidecars", "bloodraven_sidecar_api"),
+    ("bloodraven_worker", "bloodraven_runtime"),
     ("bloodraven_executor", "bloodraven_controllers"),
     ("bloodraven_admission", "bloodraven_controllers::admission"),
     (
@@ -50,28 +52,28 @@ const MOVED: [(&str, &str); 10] = [
 /// Why logging could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
-    /// The filter is not valid; validation finds this before.
+    /// The filter is invalid. Configuration validation normally catches this first.
     #[error("the log filter {filter:?} is not valid")]
     Filter {
         /// The filter as configured.
         filter: String,
-        /// What is wrong with it.
+        /// The parse error.
         #[source]
         source: ParseError,
     },
-    /// Something has set up logging before.
-    #[error("logging is set up already")]
+    /// Logging was already initialized.
+    #[error("logging is already initialized")]
     Installed(#[from] TryInitError),
 }
 
-/// The exit code after a panic: the software error of sysexits.
-const PANICKED: i32 = 70;
+/// The exit code after a panic (`EX_SOFTWARE` in sysexits).
+const PANIC_EXIT_CODE: i32 = 70;
 
-/// Sets up logging for the process, and lets a panic in any thread be logged as an error and end the process.
+/// Initializes logging, and installs a hook that logs a panic in any thread as an error and exits the process.
 ///
 /// # Errors
 ///
-/// [`TelemetryError`], when the filter is wrong or logging was set up before.
+/// [`TelemetryError`] if the filter is invalid or logging was already initialized.
 pub fn init(binary: &str, config: &LogConfig) -> Result<(), TelemetryError> {
     let filter = EnvFilter::builder()
         .parse(format!("{QUIET},{}{}", moved(&config.filter), config.filter))
@@ -100,7 +102,7 @@ pub fn init(binary: &str, config: &LogConfig) -> Result<(), TelemetryError> {
     Ok(())
 }
 
-/// The directives that name a crate whose code has moved, once more for where it is, each with a comma behind it.
+/// Rewrites the directives that name a moved crate to its current module, each followed by a comma.
 fn moved(filter: &str) -> String {
     let directives = filter.split(',').map(str::trim);
     let moved = directives.filter_map(|directive| {
@@ -112,9 +114,9 @@ fn moved(filter: &str) -> String {
     moved.collect()
 }
 
-/// A panic is one line like any other, so that it does not break the JSON stream. The process ends at once, as after a kill, which every
-/// program has to survive: it is not known what state the panic has left, and one that has lost a task unseen would look healthy.
-/// Nothing unwinds, so a release build, which cannot, does what the tests see.
+/// Logs a panic as a normal line, so that it does not break the JSON stream, and exits immediately. Every component
+/// must survive being killed anyway, whereas the state after a panic is unknown and a process that silently lost a task
+/// would look healthy. Nothing unwinds, so tests behave like release builds, which cannot unwind.
 fn exit_on_panic(info: &std::panic::PanicHookInfo<'_>) {
     let location = info.location().map(ToString::to_string).unwrap_or_default();
     let message = info.payload_as_str().unwrap_or("no message");
@@ -129,15 +131,16 @@ fn exit_on_panic(info: &std::panic::PanicHookInfo<'_>) {
         backtrace,
         "panic"
     );
-    tracing::info!(target: "bloodraven_service::run", exitCode = PANICKED, ending = "Panicked", "ended");
-    std::process::exit(PANICKED);
+    tracing::info!(target: "bloodraven_service::run", exitCode = PANIC_EXIT_CODE, ending = "Panicked", "ended");
+    std::process::exit(PANIC_EXIT_CODE);
 }
 
 #[cfg(test)]
 mod tests {
     use super::moved;
 
-    /// A filter by a program's name also holds for its steps, which are in another crate; what is said of others stays alone.
+    /// A directive for a component also applies to its logic in the controllers crate. Other directives are not
+    /// rewritten.
     #[test]
     fn filters_by_program_hold_for_its_steps() {
         assert_eq!(

@@ -1,24 +1,24 @@
-//! The cause of an emergency as the status and messages have it.
+//! The wire format of an emergency failover's cause, in the status and in messages.
 //!
-//! Programs of the first release would take a group or a message with a cause that they do not know for unreadable. So
-//! `NoWriter` is written as the nearest cause that they know, with a field beside it that they pass over.
+//! Controllers of the first release cannot read a group or message with an unknown cause. `NoWriter` is therefore
+//! written as the closest cause that they know, plus a field that they ignore.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::words::EmergencyCause;
+use crate::enums::EmergencyCause;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Recorded {
-    /// Why it began.
+    /// The cause of the emergency failover.
     cause: EmergencyCause,
-    /// Whether the primary answered, read-only, and no site took writes: `cause` says `PrimaryGone` then.
+    /// Whether the primary responded as read-only while no site was writable. `cause` is then `PrimaryGone`.
     #[serde(default, skip_serializing_if = "is_false")]
     without_writer: bool,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
 const fn is_false(value: &bool) -> bool {
     !*value
 }
@@ -54,7 +54,7 @@ mod tests {
         })
     }
 
-    /// What the first release can read is all that is ever written as a cause, and each cause comes back as it was.
+    /// Only causes that the first release can read are written, and each cause round-trips.
     #[test]
     fn a_cause_is_written_as_the_first_release_knows_it() {
         for cause in EmergencyCause::ALL {
@@ -71,7 +71,7 @@ mod tests {
         }
     }
 
-    /// The same in the message by which an emergency begins.
+    /// The `PrimaryLost` message also uses only causes that the first release can read.
     #[test]
     fn a_loss_is_told_as_the_first_release_knows_it() {
         let lost = PrimaryLost {

@@ -1,4 +1,4 @@
-//! What the record of an emergency asks the programs for.
+//! The commands of an emergency failover.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -7,64 +7,66 @@ use super::LeaseRevoked;
 use crate::ids::{ServerUuid, SiteName};
 use crate::lease::LeaseEpoch;
 
-/// Revoke the old primary's lease, ask the candidates' sidecars for consent, and wait until the old writer has provably
-/// stopped (topology-manager).
+/// Revoke the old primary's write lease, request consent from the candidates' sidecars, and wait for proof that the old
+/// primary has stopped (topology-manager).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EndLease {
-    /// The site that had the role.
+    /// The former primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<SiteName>,
-    /// The revocation, when it is on the record already.
+    /// The revocation, if it is already recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revoked: Option<LeaseRevoked>,
 }
 
-/// Look at every site, live, until a choice can be made (topology-manager).
+/// Probe every site until a target can be chosen (topology-manager).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SurveyCandidates {
-    /// The lease's epoch that a candidate's sidecar must have consented to.
+    /// The lease epoch that a candidate's sidecar must have consented to.
     pub lease_epoch: LeaseEpoch,
-    /// Whether the old primary is proven stopped by more than the passing of time, so that promises to it bind no sidecar.
+    /// Whether there is direct proof, beyond elapsed time, that the old primary has stopped. If so, the sidecars'
+    /// promises to it no longer apply.
     pub stopped: bool,
-    /// Whether an earlier look came to nothing, so that this one is taken a moment later.
+    /// Whether an earlier survey was inconclusive. If so, this one starts after a short delay.
     pub paced: bool,
 }
 
-/// Apply everything that the target has received (lag-watcher).
+/// Apply the target's entire relay log (lag-watcher).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainRelay {
     /// The site to promote.
     pub target: SiteName,
-    /// The only server that may be promoted there.
+    /// The `server_uuid` of the target. No other server may be promoted at that site.
     #[serde(rename = "targetServerUUID")]
     pub target_server_uuid: ServerUuid,
-    /// What it must have executed.
+    /// The GTID set that the target must have executed.
     pub gtid_set: String,
-    /// The site to replicate from once everything that was received is applied, when that is not all of it.
+    /// The site to fetch the remaining transactions from, if the relay log does not contain all of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<SiteName>,
 }
 
-/// Promote the target: gate, lease, `super_read_only=OFF` (promoter).
+/// Promote the target: pass the promotion gate, acquire the write lease, and set `super_read_only=OFF` (promoter).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PromoteCandidate {
-    /// The site that had the role, silent or fenced.
+    /// The former primary, which is unreachable or fenced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<SiteName>,
     /// The site to promote.
     pub target: SiteName,
-    /// The only server that may be promoted there.
+    /// The `server_uuid` of the target. No other server may be promoted at that site.
     #[serde(rename = "targetServerUUID")]
     pub target_server_uuid: ServerUuid,
-    /// What it must have executed.
+    /// The GTID set that the target must have executed.
     pub gtid_set: String,
-    /// What is known to be left behind: a server that turns out to have more than that is looked at again first.
+    /// The transactions that are known to be left behind. If a server turns out to have more, the survey is repeated
+    /// first.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub left_behind: String,
-    /// The lease's epoch that the revocation wrote; the hand-over to the target is conditioned on it.
+    /// The lease epoch that the revocation wrote. Granting the lease to the target is conditional on it.
     pub lease_epoch: LeaseEpoch,
 }

@@ -1,59 +1,59 @@
-//! What the programs of an emergency tell the record.
+//! The facts of an emergency failover.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{StopProof, cause};
+use crate::enums::{EmergencyCause, EmergencyWaitReason, SiteRole};
 use crate::fact::NamedSession;
 use crate::fitness::SiteProblem;
 use crate::ids::{ServerUuid, SiteName};
 use crate::lease::{HolderIdentity, LeaseDuration, LeaseEpoch};
 use crate::time::{ConfigDuration, Timestamp};
-use crate::words::{EmergencyCause, EmergencyWaitReason, SiteRole};
 
-/// The primary is lost, as the topology manager sees it. Told again for as long as that is so.
+/// The topology manager considers the primary lost. It repeats this fact for as long as that is true.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PrimaryLost {
-    /// Why it counts as lost.
+    /// Why the primary is considered lost.
     #[serde(flatten, with = "cause")]
     #[schemars(with = "cause::Recorded")]
     pub cause: EmergencyCause,
-    /// The site that had the role; absent when it is not known.
+    /// The former primary. Absent if it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<SiteName>,
-    /// Its server, as it was last seen.
+    /// The last known `server_uuid` of the former primary.
     #[serde(default, rename = "sourceServerUUID", skip_serializing_if = "Option::is_none")]
     pub source_server_uuid: Option<ServerUuid>,
-    /// What that server had committed itself when it was seen last.
+    /// The transactions that originated on the former primary, when it was last seen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_gtid_set: Option<String>,
     /// Whether the primary responds but its commits hang.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub commits_blocked: bool,
-    /// What is known of its write lease. A read: evidence for the cooldown, never proof.
+    /// The observed state of the write lease. This comes from a read, so it informs the cooldown but is never proof.
     pub lease: LeaseSight,
-    /// What was seen, for people.
+    /// A human-readable description of the evidence.
     pub detail: String,
 }
 
-/// What a read of the lease looks like, over time.
+/// The state of the write lease, as observed over time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum LeaseSight {
-    /// It could not be read, or not for long enough.
+    /// The lease could not be read, or has not been observed for long enough.
     Unknown,
-    /// It is being renewed: the holder's sidecar lives.
+    /// The lease is being renewed, so the holder's sidecar is alive.
     Renewed,
-    /// It has not been renewed for longer than its duration.
+    /// The lease has not been renewed for longer than its duration.
     Lapsed,
-    /// The holder released it: its server is read-only or gone.
+    /// The holder released the lease, because its server is read-only or has exited.
     Released,
-    /// There is none.
+    /// The lease does not exist.
     None,
 }
 
-/// The primary answers again, or another site has the role: there is nothing to fail over from.
+/// The primary responds again, or another site is the primary, so no failover is needed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PrimaryBack {
@@ -61,42 +61,42 @@ pub struct PrimaryBack {
     pub site: SiteName,
 }
 
-/// The lease no longer lets its holder renew.
+/// The write lease is revoked, and its holder can no longer renew it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LeaseRevoked {
-    /// The lease's epoch that the revocation wrote.
+    /// The lease epoch that the revocation wrote.
     pub lease_epoch: LeaseEpoch,
     /// The duration that the lease recorded, in seconds.
     pub duration: LeaseDuration,
-    /// When the revocation was seen to have committed.
+    /// When the revocation was confirmed.
     pub revocation_time: Timestamp,
-    /// Who held the lease until then.
+    /// The holder of the lease when it was revoked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder: Option<HolderIdentity>,
 }
 
-/// The old writer has provably stopped.
+/// The old primary is proven to have stopped accepting writes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WriterStopped {
-    /// The revocation that this rests on.
+    /// The revocation that the proof is based on.
     pub revoked: LeaseRevoked,
-    /// What proves it.
+    /// The proof.
     pub proof: StopProof,
 }
 
-/// A step cannot be taken at the moment; it is tried again.
+/// A step is blocked for now, and will be retried.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EmergencyWaiting {
-    /// Why.
+    /// The wait reason.
     pub reason: EmergencyWaitReason,
-    /// What exactly.
+    /// A human-readable explanation.
     pub detail: String,
 }
 
-/// What every site answered at one look.
+/// The results of one probe of every site.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Surveyed {
@@ -104,70 +104,71 @@ pub struct Surveyed {
     pub sites: Vec<SurveyedSite>,
 }
 
-/// What one site answered.
+/// The probe result for one site.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SurveyedSite {
     /// The site.
     pub site: SiteName,
-    /// Its role.
+    /// The site's role.
     pub role: SiteRole,
-    /// What its server says of itself.
+    /// The state that the site's server reported.
     pub answer: SurveyAnswer,
-    /// Whether its sidecar is bound to the new epoch.
+    /// Whether the site's sidecar has consented to the new lease epoch.
     pub consent: Consent,
-    /// The problems that its settings show now; absent when they could not be read.
+    /// The problems in the site's current settings. Absent if the settings could not be read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problems: Option<Vec<SiteProblem>>,
-    /// Its `SOURCE_DELAY`, in seconds, if it has one.
+    /// The site's `SOURCE_DELAY`, in seconds, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_delay_seconds: Option<u64>,
-    /// Its `gtid_purged`: a site that lacks part of that cannot replicate from it.
+    /// The site's `gtid_purged`. A site that lacks any of these transactions cannot replicate from this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub purged: Option<String>,
-    /// Why no replica could log in to it. Only checked for a candidate under `SemiSync`.
+    /// Why the replication account cannot log in to the site. Only checked for a candidate under `SemiSync`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_login_error: Option<String>,
 }
 
-/// What a server says of itself, as far as a choice needs it.
+/// The server state that is needed to choose a target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum SurveyAnswer {
-    /// It answered.
+    /// The server responded.
     #[serde(rename_all = "camelCase")]
     Answered {
         /// The server.
         #[serde(rename = "serverUUID")]
         server_uuid: ServerUuid,
-        /// Whether applications can write there.
+        /// Whether applications can write to the server.
         writable: bool,
         /// `gtid_executed`.
         executed: String,
-        /// What its channels have received, together.
+        /// The union of the GTID sets that its channels have received.
         received: String,
         /// The applier's error, when it has one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         applier_error: Option<String>,
-        /// Whether its receiver has heard of a source since the server's own start, or it has none. A server that starts drops what
-        /// it had received and not applied, so one that has heard of none since may lack what it acknowledged.
+        /// Whether the receiver has heard from a source since the server started, or the server has no source. A
+        /// restart discards transactions that were received but not applied. A server that has not heard from a source
+        /// since may therefore lack transactions that it acknowledged.
         #[serde(default = "heard", skip_serializing_if = "is_heard")]
         heard_source: bool,
     },
-    /// It did not.
+    /// The server did not respond.
     #[serde(rename_all = "camelCase")]
     Silent {
-        /// What went wrong.
+        /// The probe error.
         detail: String,
     },
 }
 
-/// An older release does not tell.
+/// The default of `heard_source`, which older releases do not report.
 const fn heard() -> bool {
     true
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands fields over by reference")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
 const fn is_heard(heard: &bool) -> bool {
     *heard
 }
@@ -176,23 +177,23 @@ const fn is_heard(heard: &bool) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum Consent {
-    /// It has; its last promise to the old primary runs for so much longer.
+    /// The sidecar has consented.
     #[serde(rename_all = "camelCase")]
     Given {
-        /// How long, from the answer on.
+        /// The remaining time of its last promise to the old primary, measured from its response.
         promise_left: ConfigDuration,
     },
-    /// It has not, or did not answer.
+    /// The sidecar refused, or did not respond.
     #[serde(rename_all = "camelCase")]
     Missing {
-        /// What went wrong.
+        /// The refusal or error.
         detail: String,
     },
-    /// It is not asked: the site is never promoted, or the group has no write lease.
+    /// Consent is not required: the site is never promoted, or the group has no write lease.
     NotNeeded,
 }
 
-/// The target has applied everything that it had received.
+/// The target has applied its entire relay log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RelayDrained {
@@ -204,40 +205,40 @@ pub struct RelayDrained {
     pub killed_sessions: Vec<NamedSession>,
 }
 
-/// The target cannot apply what it has received.
+/// The target cannot apply its relay log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RelayNotDrained {
-    /// What stands in the way.
+    /// A description of the obstacle.
     pub detail: String,
-    /// The transactions that a promotion would lose; empty when that is not known.
+    /// The transactions that a promotion would lose. Empty if unknown.
     pub missing: String,
     /// Whether the target could continue, but another candidate may be promoted sooner.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub superseded: bool,
 }
 
-/// The target was not promoted, or that could not be proven.
+/// The target was not promoted, or the promotion could not be verified.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CandidateNotPromoted {
-    /// Why it waits.
+    /// The wait reason.
     pub reason: EmergencyWaitReason,
-    /// What exactly.
+    /// A human-readable explanation.
     pub detail: String,
     /// Whether `super_read_only=OFF` may have reached the target.
     pub may_be_writable: bool,
 }
 
-/// The target is proven writable.
+/// The target is verified writable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CandidatePromoted {
     /// The server.
     #[serde(rename = "targetServerUUID")]
     pub target_server_uuid: ServerUuid,
-    /// What it had executed when the gate let it through.
+    /// The target's `gtid_executed` when it passed the promotion gate.
     pub gtid_executed: String,
-    /// When it was read back writable.
+    /// When the target was verified writable.
     pub confirmation_time: Timestamp,
 }

@@ -1,4 +1,4 @@
-//! What proves that the old primary has stopped taking writes.
+//! Proof that the old primary has stopped accepting writes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,54 +6,55 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{ServerUuid, SiteName};
 use crate::time::ConfigDuration;
 
-/// What proves that the old primary takes no writes any more.
+/// Proof that the old primary has stopped accepting writes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "StopProofFields", into = "StopProofFields")]
 #[schemars(with = "StopProofFields")]
 pub enum StopProof {
-    /// The recorded duration and the margin have passed since the last moment at which a renewal can have been accepted, measured by one
-    /// process.
+    /// The lease duration plus the margin has elapsed since the last moment at which a renewal could have been
+    /// accepted, as measured by a single process.
     LeaseEnded {
-        /// How long that is, at least.
+        /// A lower bound on the elapsed time.
         waited: ConfigDuration,
     },
-    /// The holder released the lease: it had read its server read-only, or seen it gone.
+    /// The holder released the lease after it found its server read-only or exited.
     LeaseReleased,
-    /// A live read on the same server shows the fence.
+    /// A direct probe of the same server shows that it is fenced.
     FenceRead {
         /// The server.
         server_uuid: ServerUuid,
     },
-    /// Enough ackers have been reached live and their receivers stopped, so that the old primary can acknowledge nothing more.
+    /// The receivers of enough acknowledging replicas are stopped that the old primary cannot acknowledge any more
+    /// commits.
     AckersStopped {
-        /// The ackers whose receivers are stopped.
+        /// The acknowledging replicas whose receivers are stopped.
         stopped: Vec<SiteName>,
-        /// How many ackers there are.
+        /// The total number of acknowledging replicas.
         ackers: u32,
         /// How many acknowledgements a commit waits for.
         wait_count: u32,
     },
-    /// The group works without a write lease (`spec.writeLease.enabled: false`): nothing proves anything.
+    /// The write lease is disabled (`spec.writeLease.enabled: false`), so there is no proof.
     LeaseDisabled,
 }
 
-/// A proof as it is written: one list of fields for all kinds, as a structural schema wants it.
+/// The serialised form of a proof. All kinds share one set of fields, as a structural schema requires.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(rename = "StopProof")]
 struct StopProofFields {
-    /// What proves it.
+    /// The kind of proof.
     kind: StopProofKind,
-    /// How much time has passed, at least, since the lease was last renewed.
+    /// A lower bound on the time since the lease was last renewed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     waited: Option<ConfigDuration>,
-    /// The server whose fence was read.
+    /// The server that was verified to be fenced.
     #[serde(default, rename = "serverUUID", skip_serializing_if = "Option::is_none")]
     server_uuid: Option<ServerUuid>,
-    /// The ackers whose receivers are stopped.
+    /// The acknowledging replicas whose receivers are stopped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     stopped: Vec<SiteName>,
-    /// How many ackers there are.
+    /// The total number of acknowledging replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ackers: Option<u32>,
     /// How many acknowledgements a commit waits for.
@@ -64,21 +65,21 @@ struct StopProofFields {
 /// The kinds of [`StopProof`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 enum StopProofKind {
-    /// The recorded duration and the margin have passed.
+    /// The lease duration plus the margin has elapsed.
     LeaseEnded,
     /// The holder released the lease.
     LeaseReleased,
-    /// The fence was read live.
+    /// A direct probe showed that the server is fenced.
     FenceRead,
-    /// Enough ackers are stopped.
+    /// The receivers of enough acknowledging replicas are stopped.
     AckersStopped,
     /// There is no write lease.
     LeaseDisabled,
 }
 
-/// A proof that does not carry what its kind says.
+/// A proof that lacks a field which its kind requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a proof lacks {0}")]
+#[error("the proof is missing the field {0}")]
 pub struct IncompleteProof(&'static str);
 
 impl From<StopProof> for StopProofFields {
@@ -139,7 +140,7 @@ impl TryFrom<StopProofFields> for StopProof {
 }
 
 impl StopProof {
-    /// Whether the old primary is stopped whatever other sidecars have promised to it.
+    /// Whether the proof holds regardless of the promises that other sidecars made to the old primary.
     pub const fn outweighs_promises(&self) -> bool {
         match self {
             Self::LeaseReleased | Self::FenceRead { .. } | Self::AckersStopped { .. } => true,

@@ -1,7 +1,7 @@
-//! A group as the decisions see it: the spec, the status and the annotations of one read of one object.
+//! A group as the decision logic sees it: the spec, status and annotations from one read of one object.
 //!
-//! A field that is not known here is passed over: a newer version may have written it, and a group that cannot be read is one
-//! that no program looks after (X-VER-01). Misspelt fields are the API server's to refuse, which knows the whole schema.
+//! Unknown fields are ignored. A newer version may have written them, and no controller manages a group that it cannot
+//! read (X-VER-01). Rejecting misspelt fields is left to the API server, which knows the whole schema.
 
 mod spec;
 mod status;
@@ -29,38 +29,37 @@ pub use status::{
 pub struct Group {
     /// Namespace and name.
     pub key: GroupKey,
-    /// Which object of that name.
+    /// The UID, which distinguishes objects that have had the same name.
     pub uid: ObjectUid,
-    /// The version that was read; a write is conditioned on it.
+    /// The version that was read. Writes use it as a precondition.
     pub resource_version: ResourceVersion,
     /// `metadata.generation`.
     pub generation: i64,
     /// The annotations.
     pub annotations: BTreeMap<String, String>,
-    /// What is asked for.
+    /// The desired state.
     pub spec: GroupSpec,
-    /// What is known and what is going on.
+    /// The observed state.
     pub status: GroupStatus,
-    /// The deployment holds that stand. They are objects of their own: empty unless the program that read the group listed them
-    /// too, which the status writer does before it admits anything (PF-ADM-07).
+    /// The active deployment holds. They are separate objects, so this is empty unless the reader also listed them. The
+    /// status writer does that before it admits anything (PF-ADM-07).
     pub holds: Vec<StandingHold>,
-    /// What is wrong with the spec, found by the program that read the object: one that was stored before a rule existed, or by an API server
-    /// that knows no rules, is never acted on as if it were sound (PF-SET-01).
+    /// The validation errors found when the object was read. A spec that was stored before a rule existed, or by an API
+    /// server without CEL support, must not be treated as valid (PF-SET-01).
     pub problems: Vec<SpecProblem>,
 }
 
-/// One thing that is wrong with a spec.
+/// One validation error in a spec.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpecProblem {
-    /// The field, as `spec.sites[0].port`.
+    /// The field path, such as `spec.sites[0].port`.
     pub field: String,
-    /// What is wrong with it and what to write instead.
+    /// The problem and its fix.
     pub detail: String,
 }
 
 impl SpecProblem {
-    /// Whether it keeps only the new primary's name or its nodes' taints from being published. The role moves all the same, and the run
-    /// warns.
+    /// Whether the problem affects only the DNS record or the node taints. The failover then proceeds with a warning.
     pub fn is_about_publication(&self) -> bool {
         self.field.starts_with("spec.dns") || self.field == "metadata.name"
     }
@@ -73,12 +72,12 @@ impl fmt::Display for SpecProblem {
 }
 
 impl Group {
-    /// The site of that name.
+    /// The site with the given name.
     pub fn site(&self, name: &SiteName) -> Option<&SiteSpec> {
         self.spec.sites.iter().find(|site| site.name == *name)
     }
 
-    /// Where a site's cache is reached: host and client port; none when the group or the site has no cache.
+    /// The host and client port of a site's cache. `None` when the group or the site has no cache.
     pub fn cache_endpoint(&self, name: &SiteName) -> Option<(&str, u16)> {
         let group = self.spec.dragonfly.as_ref().filter(|cache| cache.enabled)?;
         let site = self.site(name)?;
@@ -87,7 +86,7 @@ impl Group {
         Some((host, own.port.unwrap_or(group.port)))
     }
 
-    /// Whether two sites have one name or one server's address: then none is fenced for what another one does.
+    /// Whether two sites share a name or a server address. If so, no site is fenced because of another site's state.
     pub fn has_doubtful_sites(&self) -> bool {
         let (mut names, mut addresses) = (BTreeSet::new(), BTreeSet::new());
         self.spec.sites.iter().any(|site| {
@@ -98,12 +97,12 @@ impl Group {
         })
     }
 
-    /// The latest run, when there is one.
+    /// The latest planned failover, if any.
     pub fn run(&self) -> Option<&PlannedFailover> {
         self.status.planned_failover.as_ref()
     }
 
-    /// The condition of that type.
+    /// The condition with the given type.
     pub fn condition(&self, kind: &str) -> Option<&Condition> {
         self.status.conditions.iter().find(|condition| condition.kind == kind)
     }
@@ -113,7 +112,7 @@ impl Group {
         self.annotations.get(name).map(String::as_str)
     }
 
-    /// How often the claim has been taken.
+    /// The number of times that the claim has been taken.
     pub fn epoch(&self) -> Epoch {
         self.status
             .claim

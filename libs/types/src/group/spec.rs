@@ -1,86 +1,87 @@
-//! `spec`: what is asked for.
+//! `spec`: the desired state of a group.
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::enums::{Durability, OnCooldown, OnSyncTimeout, SiteRole, TsigAlgorithm};
 use crate::ids::SiteName;
 use crate::time::ConfigDuration;
-use crate::words::{Durability, OnCooldown, OnSyncTimeout, SiteRole, TsigAlgorithm};
 
-/// What is asked for.
+/// The desired state of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSpec {
     /// The sites.
     pub sites: Vec<SiteSpec>,
-    /// The least time between a failover and the next planned one.
+    /// The minimum time between a failover and the next planned failover. 0 disables the cooldown.
     pub failover_cooldown: ConfigDuration,
     /// How often each site is probed.
     pub poll_interval: ConfigDuration,
-    /// How many failed probes in a row make a site unreachable.
+    /// The number of consecutive failed probes after which a site is considered unreachable.
     pub failure_threshold: u32,
-    /// How many probes in a row make a site writable.
+    /// The number of consecutive probes that must find a site writable before it is considered writable.
     pub recovery_threshold: u32,
-    /// The defaults of planned failovers.
+    /// Default settings for planned failovers.
     pub planned_failover: PlannedFailoverSpec,
-    /// The cache.
+    /// The cache that fails over together with MySQL.
     pub dragonfly: Option<DragonflySpec>,
-    /// The DNS record.
+    /// The DNS record that points to the primary.
     pub dns: Option<DnsSpec>,
-    /// The sidecars and the write lease that they hold.
+    /// Settings for the sidecars and the write lease that they hold.
     pub sidecar: SidecarSpec,
-    /// Whether there is a write lease at all.
+    /// Enables or disables the write lease.
     pub write_lease: WriteLeaseSpec,
-    /// Which site wins where the histories do not tell.
+    /// Which site is preferred when the GTID histories do not decide.
     pub split_brain_policy: SplitBrainPolicySpec,
-    /// How far behind a replica may be.
+    /// Limits on replication lag, data loss and commit stalls.
     pub replication: ReplicationSpec,
-    /// When a client is told that its write is durable.
+    /// When a commit is acknowledged to the client.
     pub durability: Durability,
-    /// How many sites that takes.
+    /// Settings for `durability: SemiSync`.
     pub semi_sync: SemiSyncSpec,
-    /// How long replacing a site's data may take.
+    /// The timeout for recloning a site from another site.
     pub clone_timeout: ConfigDuration,
-    /// How long ending the sessions that applications still have at a former primary may take.
+    /// The timeout for killing the application sessions that remain on a former primary.
     pub connection_drain_timeout: ConfigDuration,
 }
 
-/// One site.
+/// A site: one MySQL server with its sidecar and an optional cache.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SiteSpec {
     /// The site's name, used in labels.
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: SiteName,
-    /// What the site is for.
+    /// The site's role in the group.
     pub role: SiteRole,
-    /// The address of the MySQL server, a name or an IP address.
+    /// The host name or IP address of the MySQL server.
     #[schemars(length(min = 1, max = 253))]
     pub host: String,
-    /// The client port.
+    /// The MySQL client port.
     #[serde(default = "default_port")]
     #[schemars(range(min = 1, max = 65535))]
     pub port: u16,
-    /// The administrative port; the controllers use it when it is set, so that a server whose connections are exhausted still answers.
+    /// The MySQL administrative port. If set, the controllers connect to it, so that they can reach a server that has
+    /// run out of connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub admin_port: Option<u16>,
-    /// The address that the DNS record names while the site is primary.
+    /// The IP address that the DNS record points to while this site is the primary.
     #[serde(default, rename = "lbIP", skip_serializing_if = "Option::is_none")]
     pub lb_ip: Option<String>,
-    /// Labels of the site's pods, on which the role label is kept; by default the group's and the site's labels.
+    /// Selects the site's pods, on which the role label is maintained. Defaults to the group and site labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pod_selector: BTreeMap<String, String>,
-    /// Labels of the nodes that applications leave while the site is not the primary: those nodes then have the taint
-    /// `shipstream.io/db-readonly-<group>`. Without it no node is touched; a ReadOnly site has no taints.
+    /// Selects the nodes that applications must leave while this site is not the primary. Those nodes then have the
+    /// taint `shipstream.io/db-readonly-<group>`. If unset, or for a ReadOnly site, no nodes are tainted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub taint_node_selector: BTreeMap<String, String>,
-    /// Where the sidecar beside the server answers its peers and the controllers, on the site's `host`.
+    /// The port on the site's `host` where the sidecar listens for its peers and the controllers.
     #[serde(default = "default_sidecar_port")]
     #[schemars(range(min = 1, max = 65535))]
     pub sidecar_port: u16,
-    /// The site's cache; a site without one has no part in the cache's moves.
+    /// The site's cache. A site without one does not take part in cache failovers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dragonfly: Option<SiteCacheSpec>,
 }
@@ -89,15 +90,16 @@ pub struct SiteSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SiteCacheSpec {
-    /// The address of the cache server, a name or an IP address; by default the MySQL server's.
+    /// The host name or IP address of the cache server. Defaults to the site's `host`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub host: Option<String>,
-    /// The client port; by default the group's.
+    /// The cache's client port. Defaults to `spec.dragonfly.port`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub port: Option<u16>,
-    /// Labels of the cache's pods, on which the role and traffic labels are kept; by default the group's and the site's.
+    /// Selects the cache's pods, on which the role and traffic labels are maintained. Defaults to the group and site
+    /// labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pod_selector: BTreeMap<String, String>,
 }
@@ -114,14 +116,16 @@ const fn default_sidecar_port() -> u16 {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SidecarSpec {
-    /// For how long a renewal of the write lease holds, in whole seconds: 3s or more, and three times `peerCheckInterval` or
-    /// more. A change never shortens what has been granted.
+    /// How long the write lease lasts after each renewal, in whole seconds. Must be at least 3s and at least three
+    /// times `peerCheckInterval`. A change never shortens a lease that was already granted.
     pub lease_timeout: ConfigDuration,
-    /// How often the sidecar renews, and asks its peers when it cannot; 1s or more.
+    /// How often the sidecar renews the lease, or contacts its peers if it cannot renew. Must be at least 1s.
     pub peer_check_interval: ConfigDuration,
-    /// Whether the holder may go on without the API server while every other PrimaryCandidate's sidecar promises to stay back.
+    /// Whether the lease holder may stay writable without the API server, as long as the sidecar of every other
+    /// PrimaryCandidate promises not to take over.
     pub failsafe: bool,
-    /// Whether mysqld is killed when a fence is not read back in time; by default where the sidecar can see the process.
+    /// Whether to kill mysqld when a fence cannot be verified in time. By default, enabled where the sidecar can see
+    /// the mysqld process.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kill_on_fence_timeout: Option<bool>,
 }
@@ -141,7 +145,8 @@ impl Default for SidecarSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct WriteLeaseSpec {
-    /// Whether a site takes writes only while its sidecar holds the lease. Off only to show what happens without it.
+    /// Whether a site accepts writes only while its sidecar holds the write lease. Disable this only to demonstrate
+    /// what happens without the lease.
     pub enabled: bool,
 }
 
@@ -155,7 +160,7 @@ impl SiteSpec {
     /// The default of `sidecarPort`.
     pub const SIDECAR_PORT: u16 = 8443;
 
-    /// Whether nodes of the site get a taint while it is not the primary.
+    /// Whether the site's nodes are tainted while it is not the primary.
     pub fn has_tainted_nodes(&self) -> bool {
         match self.role {
             SiteRole::PrimaryCandidate | SiteRole::DisasterRecovery => !self.taint_node_selector.is_empty(),
@@ -168,16 +173,16 @@ impl SiteSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PlannedFailoverSpec {
-    /// How long the target may take to apply the fenced set, 1s to 1h.
+    /// The timeout for the target to apply the fenced source's GTID set, 1s to 1h.
     pub max_lag_wait: ConfigDuration,
-    /// How long ending the source's application sessions may take, 1s to 10m.
+    /// The timeout for killing application sessions on the source, 1s to 10m.
     pub drain_timeout: ConfigDuration,
-    /// What to do with a request inside the cooldown.
+    /// How to handle a request made during the failover cooldown.
     pub on_cooldown: OnCooldown,
-    /// How far behind the target may be for the source to be fenced, 1s to 1h: one that is further behind makes the
-    /// request wait in admission (X-LAG-01).
+    /// The maximum replication lag of the target at which the source is fenced, 1s to 1h. While the lag is higher, the
+    /// request waits in admission (X-LAG-01).
     pub max_lag_at_fence: ConfigDuration,
-    /// How long a fence waits for the sessions that hold it up before it ends them, 1s to 20s (X-FEN-01).
+    /// How long the fence waits for blocking sessions before it kills them, 1s to 20s (X-FEN-01).
     pub fence_grace: ConfigDuration,
 }
 
@@ -204,13 +209,13 @@ pub const FENCE_GRACE: ConfigDuration = ConfigDuration::seconds(2);
 pub struct DragonflySpec {
     /// Whether the group has a cache.
     pub enabled: bool,
-    /// The client port of every site's cache that names none.
+    /// The default client port of each site's cache.
     #[schemars(range(min = 1, max = 65535))]
     pub port: u16,
-    /// The password of the caches.
+    /// The credentials for the caches.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auth: Option<DragonflyAuthSpec>,
-    /// The defaults of planned failovers.
+    /// Default cache settings for planned failovers.
     pub planned_failover: DragonflyPlannedFailoverSpec,
 }
 
@@ -225,18 +230,18 @@ impl Default for DragonflySpec {
     }
 }
 
-/// `spec.dragonfly.auth`: where the password is.
+/// `spec.dragonfly.auth`: the Secret that contains the cache password.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DragonflyAuthSpec {
-    /// A Secret in the group's namespace.
+    /// The name of a Secret in the group's namespace.
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: String,
-    /// The key of the password in it.
+    /// The key in the Secret that contains the password.
     #[serde(default = "default_password_key")]
     #[schemars(length(min = 1, max = 253))]
     pub password_key: String,
-    /// The ACL user that the password belongs to; by default the server's `default` user.
+    /// The ACL user that the password belongs to. Defaults to the server's `default` user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub username: Option<String>,
@@ -250,9 +255,9 @@ fn default_password_key() -> String {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DragonflyPlannedFailoverSpec {
-    /// How long a target cache that is making progress may take, 1s to 10m.
+    /// The timeout for the target cache to catch up while it is making progress, 1s to 10m.
     pub max_sync_wait: ConfigDuration,
-    /// What to do when it takes longer.
+    /// What to do when the target cache does not catch up in time.
     pub on_sync_timeout: OnSyncTimeout,
 }
 
@@ -269,8 +274,8 @@ impl Default for DragonflyPlannedFailoverSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SplitBrainPolicySpec {
-    /// The promotable sites that are preferred, the first one most, where nothing else decides; empty prefers the order of `sites`
-    /// in an emergency, and leaves a split brain without a history to a human.
+    /// Promotable sites in order of preference, used when nothing else decides. If empty, an emergency failover uses
+    /// the order of `sites`, and a split brain that history cannot resolve is left to an administrator.
     #[schemars(length(max = 16))]
     pub site_priorities: Vec<SiteName>,
 }
@@ -279,18 +284,18 @@ pub struct SplitBrainPolicySpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ReplicationSpec {
-    /// How far behind a replica may be before that is worth an alert, in seconds. It never stops a promotion.
+    /// The replication lag, in seconds, above which a replica is reported as lagging. It never blocks a promotion.
     pub max_lag_seconds: u32,
-    /// How far behind a replica may be to have readers sent to it, in seconds; by default as `maxLagSeconds`, and 0 wants none at
-    /// all.
+    /// The maximum replication lag, in seconds, at which a replica still receives read traffic. Defaults to
+    /// `maxLagSeconds`. 0 allows no lag.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_only_max_lag_seconds: Option<u32>,
-    /// The most seconds of writes that an emergency failover may lose automatically. If the best candidate is further behind the lost
-    /// primary, the failover waits for `kubectl bloodraven choose`. By default there is no limit.
+    /// The most seconds of writes that an emergency failover may lose automatically. If the best candidate is further
+    /// behind the lost primary, the failover waits for `kubectl bloodraven choose`. By default there is no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_data_loss_seconds: Option<u32>,
-    /// How long commits may hang on the primary, in seconds, before an emergency failover moves the role to a site that can commit. The
-    /// default is 10, and 0 only reports the problem.
+    /// How long commits may hang on the primary, in seconds, before an emergency failover moves the role to a site that
+    /// can commit. The default is 10, and 0 only reports the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_commit_stall_seconds: Option<u32>,
 }
@@ -307,18 +312,18 @@ impl Default for ReplicationSpec {
 }
 
 impl ReplicationSpec {
-    /// How far behind a replica may be to have readers sent to it, in seconds.
+    /// The maximum replication lag, in seconds, at which a replica still receives read traffic.
     pub fn readers_limit(&self) -> u64 {
         u64::from(self.read_only_max_lag_seconds.unwrap_or(self.max_lag_seconds))
     }
 }
 
-/// `spec.semiSync`: what `durability: SemiSync` asks for.
+/// `spec.semiSync`: settings for `durability: SemiSync`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SemiSyncSpec {
-    /// How many other sites have to have received a write before it is acknowledged. Every PrimaryCandidate and DisasterRecovery site
-    /// but the primary can be one of them.
+    /// The number of other sites that must receive a write before it is acknowledged. Every PrimaryCandidate and
+    /// DisasterRecovery site except the primary counts.
     #[schemars(range(min = 1, max = 15))]
     pub wait_count: u32,
 }
@@ -333,14 +338,15 @@ impl Default for SemiSyncSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DnsSpec {
-    /// The name that follows the primary.
+    /// The DNS name that points to the primary.
     #[schemars(length(min = 1, max = 253))]
     pub hostname: String,
     /// The record's time to live, in seconds.
     #[serde(default = "default_ttl")]
     #[schemars(range(min = 1, max = 86400))]
     pub ttl: u32,
-    /// The name server that is told of the record itself; by default external-dns is, by a `DNSEndpoint`.
+    /// Sends dynamic updates directly to a name server. If unset, the record is published through external-dns with a
+    /// `DNSEndpoint`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rfc2136: Option<DnsUpdateSpec>,
 }
@@ -349,26 +355,26 @@ pub struct DnsSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DnsUpdateSpec {
-    /// The primary name server of the zone, a name or an IP address.
+    /// The host name or IP address of the zone's primary name server.
     #[schemars(length(min = 1, max = 253))]
     pub server: String,
-    /// Its port; updates go over TCP.
+    /// The name server's port. Updates use TCP.
     #[serde(default = "default_dns_port")]
     #[schemars(range(min = 1, max = 65535))]
     pub port: u16,
-    /// The zone that the host name is in.
+    /// The zone that contains `spec.dns.hostname`.
     #[schemars(length(min = 1, max = 253))]
     pub zone: String,
-    /// The name of the key, as the name server knows it.
+    /// The name of the TSIG key, as configured on the name server.
     #[schemars(length(min = 1, max = 253))]
     pub key_name: String,
-    /// What the key signs with.
+    /// The TSIG algorithm.
     #[serde(default = "default_algorithm")]
     pub algorithm: TsigAlgorithm,
-    /// A Secret in the group's namespace.
+    /// The name of a Secret in the group's namespace.
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: String,
-    /// The entry with the key in it, in base64 as `tsig-keygen` and `keymgr` print it.
+    /// The entry in the Secret that contains the TSIG key, in base64 as `tsig-keygen` and `keymgr` print it.
     #[serde(default = "default_secret_key")]
     #[schemars(length(min = 1, max = 253))]
     pub secret_key: String,

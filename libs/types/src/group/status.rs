@@ -1,4 +1,4 @@
-//! `status`: what is known of a group and what is going on.
+//! `status`: the observed state of a group.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -7,6 +7,7 @@ use super::Group;
 use crate::annotation;
 use crate::cache::DragonflyStatus;
 use crate::emergency::EmergencyFailover;
+use crate::enums::{ConvergenceReason, ConvergenceState, DivergentTail, Reason, RecoveryState, SiteState};
 use crate::fitness::SiteProblem;
 use crate::ids::{Epoch, RunId, ServerUuid, SiteName};
 use crate::preflight::DryRun;
@@ -15,63 +16,64 @@ use crate::reclone::Reclone;
 use crate::record::{ClaimBaseline, PlannedFailover};
 use crate::schedule::EventSchedule;
 use crate::time::{ConfigDuration, Timestamp};
-use crate::words::{ConvergenceReason, ConvergenceState, DivergentTail, Reason, RecoveryState, SiteState};
 
-/// What is known and what is going on.
+/// The observed state of the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupStatus {
-    /// The unique writable promotable site; absent when there is none or more than one.
+    /// The only promotable site that is writable. Absent when there is none, or more than one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub active_site: Option<SiteName>,
-    /// What is known of each site.
+    /// The observed state of each site.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sites: Vec<SiteStatus>,
     /// The last failover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_failover: Option<FailoverRecord>,
-    /// How often the primary role has moved. A deployment hold taken at an earlier count is revoked (PF-TOP-07).
+    /// The number of times that the primary has changed. Deployment holds taken at an earlier generation are revoked
+    /// (PF-TOP-07).
     #[serde(default, skip_serializing_if = "is_zero")]
     pub topology_generation: u64,
-    /// Who may change roles now, and how often that has changed.
+    /// The claim: the exclusive right to change site roles, and its epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claim: Option<ClaimStatus>,
     /// The latest planned failover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planned_failover: Option<PlannedFailover>,
-    /// A `plannedFailover` block that is no record of ours, as it was read: no run id, or a phase that no longer
-    /// exists (PF-DUR-10). It is kept through status writes until an administrator ends it on purpose. At most one of this
-    /// and `planned_failover` is there; on the interface both are `plannedFailover`.
+    /// An unrecognised `plannedFailover` block, as it was read: it has no run ID, or an obsolete phase (PF-DUR-10).
+    /// Status writes preserve it until an administrator explicitly ends it. At most one of this field and
+    /// `planned_failover` is set, and both serialise as `plannedFailover`.
     #[serde(skip)]
     pub legacy_run: Option<serde_json::Value>,
-    /// What is known of the caches.
+    /// The observed state of the caches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dragonfly: Option<Box<DragonflyStatus>>,
-    /// The answer to the latest dry run (X-DRY-01).
+    /// The result of the latest dry run (X-DRY-01).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planned_failover_dry_run: Option<Box<DryRun>>,
     /// The latest emergency failover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub emergency: Option<Box<EmergencyFailover>>,
-    /// The latest time that a primary which was left read-only was made writable again (PF-HEA-02).
+    /// The latest re-assert, which made a primary that was left read-only writable again (PF-HEA-02).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reassert: Option<Box<Reassert>>,
-    /// Whose acknowledgements the primary's commits wait for.
+    /// The state of semi-synchronous replication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub semi_sync: Option<SemiSyncStatus>,
     /// The latest reclone of a site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reclone: Option<Box<Reclone>>,
-    /// The application's events of the event scheduler, and where they fire (report B75).
+    /// The application's Event Scheduler events, and the site where they run (report B75).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event_schedule: Option<Box<EventSchedule>>,
-    /// The automation hold (PF-HLD-01).
+    /// The automation hold, which suspends automatic failover and repairs until it is acknowledged (PF-HLD-01).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planned_failover_hold: Option<PlannedFailoverHold>,
-    /// The target that a run may have opened and could not confirm (PF-HEA-03).
+    /// A target that a planned failover may have made writable but could not confirm (PF-HEA-03).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unconfirmed_promotion: Option<UnconfirmedPromotion>,
-    /// A fence that a run left behind and that is not its own: only an administrator lifts it (PF-HEA-01).
+    /// A fence that remained after a planned failover but cannot be attributed to it. Only an administrator can lift it
+    /// (PF-HEA-01).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unattributed_fence: Option<UnattributedFence>,
     /// Standard conditions.
@@ -79,29 +81,30 @@ pub struct GroupStatus {
     pub conditions: Vec<Condition>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands fields over by reference")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
 const fn is_zero(count: &u64) -> bool {
     *count == 0
 }
 
-/// What is known of a site.
+/// The observed state of a site.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SiteStatus {
-    /// The site.
+    /// The site's name.
     pub name: String,
-    /// What its server does.
+    /// The state of the site's MySQL server.
     pub state: SiteState,
-    /// When it last answered.
+    /// When the server last responded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_seen: Option<Timestamp>,
-    /// The server that answered.
+    /// The `server_uuid` of the server that responded.
     #[serde(default, rename = "serverUUID", skip_serializing_if = "Option::is_none")]
     pub server_uuid: Option<ServerUuid>,
-    /// Whether both replication threads run.
+    /// Whether both replication threads are running.
     #[serde(default)]
     pub replicating: bool,
-    /// The replica's lag in seconds: its own estimate, or the age of the oldest transaction that it has not received, if that is more.
+    /// The replica's lag in seconds: its own estimate, or the age of the oldest transaction that it has not received,
+    /// if that is more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seconds_behind_source: Option<u64>,
     /// The intended lag of a delayed replica (`SOURCE_DELAY`), in seconds.
@@ -110,71 +113,75 @@ pub struct SiteStatus {
     /// `status.topologyGeneration` when the last successful probe began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topology_generation: Option<u64>,
-    /// The problems that keep the site from doing a job in the group, each with its fix.
+    /// Problems that prevent the site from fulfilling its role, each with a fix.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<SiteProblem>,
-    /// Whether readers are sent to it: read-only, both threads running, following the primary and not too far behind (PF-TOP-05).
+    /// Whether the site receives read traffic. It must be read-only and replicating from the primary, with both threads
+    /// running and its lag within the limit (PF-TOP-05).
     #[serde(default)]
     pub serves_reads: bool,
-    /// What the server has executed.
+    /// The server's `gtid_executed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gtid_executed: Option<String>,
-    /// Whom it replicates from, `host:port`.
+    /// The replication source, as `host:port`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_host: Option<String>,
-    /// Whether it follows the primary.
+    /// Whether the site replicates directly from the primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_convergence_state: Option<ConvergenceState>,
-    /// Why.
+    /// The reason for `sourceConvergenceState`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_convergence_reason: Option<ConvergenceReason>,
-    /// Transactions that the primary does not have.
+    /// The site's errant transactions: the GTIDs that the primary does not have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub divergent_gtid: Option<String>,
-    /// How many those are.
+    /// The number of errant transactions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub divergent_transaction_count: Option<u64>,
-    /// Whether a client may have been told that those are durable.
+    /// Whether the errant transactions may have been acknowledged to a client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub divergent_tail: Option<DivergentTail>,
-    /// How far the site's return to the primary has come; absent when there is nothing to recover.
+    /// The progress of the site's recovery as a replica. Absent when no recovery is needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_state: Option<RecoveryState>,
-    /// What keeps `spec.durability: SemiSync` from being in force at the site, and what to do about it.
+    /// Why `spec.durability: SemiSync` is not in effect on this site, and how to fix it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub semi_sync_problem: Option<String>,
-    /// Why the sidecar of a candidate cannot do its part: it does not answer, or says what it lacks.
+    /// Why a candidate's sidecar is not ready: it is unreachable, or it reports a missing prerequisite.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sidecar_problem: Option<String>,
-    /// When the first of the certificates ends by which the site's sidecar and the controllers know each other.
+    /// The earliest expiry time of the certificates that authenticate the site's sidecar and the controllers to each
+    /// other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sidecar_certificate_end: Option<Timestamp>,
-    /// What went wrong at the last probe or step.
+    /// The error from the last probe or step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 }
 
-/// `status.semiSync`: what an emergency may rest on when it asks whether an old primary can still acknowledge anything. A site is
-/// listed before it is made to acknowledge and until it has been seen not to, whichever site is primary meanwhile.
+/// `status.semiSync`: the evidence that an emergency failover uses to decide whether the old primary can still
+/// acknowledge commits. A site is listed before it is configured to acknowledge, and stays listed until it is verified
+/// not to, even if the primary changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SemiSyncStatus {
-    /// Every site that may acknowledge.
+    /// Every site that may acknowledge commits.
     pub ackers: Vec<SiteName>,
-    /// The sites that cannot acknowledge, and whose earlier acknowledgements other sites cover. An emergency failover does not wait for
-    /// these. It counts every other PrimaryCandidate and DisasterRecovery site as a possible acknowledger.
+    /// The sites that cannot acknowledge, and whose earlier acknowledgements other sites cover. An emergency failover
+    /// does not wait for these. It counts every other PrimaryCandidate and DisasterRecovery site as a possible
+    /// acknowledger.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub excluded: Vec<SiteName>,
-    /// The primary whose commits were seen to wait; absent while that is not proven.
+    /// The primary whose commits are verified to wait for acknowledgements. Absent until that is verified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub in_force: Option<SemiSyncInForce>,
 }
 
-/// The primary whose commits wait for acknowledgements, without ever falling back to waiting for none.
+/// A primary whose commits wait for acknowledgements and never fall back to asynchronous replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SemiSyncInForce {
-    /// Its server.
+    /// The primary's `server_uuid`.
     #[serde(rename = "serverUUID")]
     pub server_uuid: ServerUuid,
     /// How many acknowledgements each commit waits for.
@@ -189,40 +196,41 @@ pub struct FailoverRecord {
     pub time: Timestamp,
     /// The promoted site.
     pub target: SiteName,
-    /// The fenced set that the promoted site held.
+    /// The GTID set that the promoted site had at its promotion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promotion_gtid_executed: Option<String>,
 }
 
-/// `status.claim`: one slot a group.
+/// `status.claim`: the exclusive right to change site roles. Each group has one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClaimStatus {
-    /// How often the claim has been taken.
+    /// The number of times that the claim has been taken.
     pub epoch: Epoch,
-    /// What holds it; absent when it is free. A planned run's holding also ends with its confirmed annotation or terminal record.
+    /// The kind of operation that holds the claim. Absent when the claim is free. A planned failover also releases the
+    /// claim by writing its confirmed annotation or terminal record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<ClaimKind>,
-    /// The holder: the run's id for a planned failover.
+    /// The holder's identity. For a planned failover, this is the run ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder: Option<String>,
-    /// Since when.
+    /// When the claim was taken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
-    /// The one site that it is about, when it is about one: the target of a keyring rotation.
+    /// The site that the claim applies to, if it applies to only one: the target of a keyring rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteName>,
-    /// How long it stands without a renewal; without one it stands until it is released. The status writer counts it on
-    /// its own monotonic clock, from when it first saw the renewal.
+    /// How long the claim lasts without a renewal. If absent, it lasts until it is released. The status writer measures
+    /// this on its own monotonic clock, from when it first saw the renewal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl: Option<ConfigDuration>,
-    /// How often it was renewed.
+    /// The number of renewals.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub renewals: u64,
 }
 
 impl ClaimStatus {
-    /// The claim of a repair beside the status, while there is one. What cannot be read there claims nothing.
+    /// The claim that a repair holds through the recovery-claim annotation, if any. An invalid value is ignored.
     pub fn beside(group: &Group) -> Option<Self> {
         let claim: Self = serde_json::from_str(group.annotation(annotation::RECOVERY_CLAIM)?).ok()?;
         (claim.kind == Some(ClaimKind::Recovery)).then_some(claim)
@@ -231,13 +239,13 @@ impl ClaimStatus {
     /// The annotation's value.
     ///
     /// # Errors
-    /// When it has no JSON form, which its types do not allow.
+    /// When serialisation fails, which the field types rule out.
     pub fn to_annotation(&self) -> Result<String, serde_json::Error> {
         serde_json::to_string(self)
     }
 }
 
-/// What can hold the claim.
+/// The kinds of operation that can hold the claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ClaimKind {
     /// A planned failover.
@@ -252,14 +260,14 @@ pub enum ClaimKind {
     Bootstrap,
     /// A keyring rotation.
     KeyringRotation,
-    /// The recovery or convergence of a follower.
+    /// The recovery or convergence of a replica.
     Recovery,
     /// A cache snapshot upgrade.
     DragonflyUpgrade,
 }
 
 impl ClaimKind {
-    /// The spelling on the interface.
+    /// The name used in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::PlannedFailover => "PlannedFailover",
@@ -273,8 +281,8 @@ impl ClaimKind {
         }
     }
 
-    /// Whether a deployment hold keeps it from being taken: an ordered update and an in-place restore wait for
-    /// deployments as a planned failover does, everything else never asks (PF-ADM-07, PF-TOP-07).
+    /// Whether a deployment hold blocks this kind of claim. Planned failovers, ordered updates and in-place restores
+    /// wait for deployments. All other kinds ignore holds (PF-ADM-07, PF-TOP-07).
     pub const fn honours_holds(self) -> bool {
         match self {
             Self::PlannedFailover | Self::Update | Self::Restore => true,
@@ -295,54 +303,55 @@ impl std::fmt::Display for ClaimKind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlannedFailoverHold {
-    /// The run that ended so.
+    /// The run that caused the hold.
     #[serde(rename = "runID")]
     pub run_id: RunId,
-    /// Why.
+    /// The reason that the run ended.
     pub reason: Reason,
     /// The run's source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_site: Option<SiteName>,
     /// The run's target.
     pub target_site: SiteName,
-    /// Target, source and every site that the failing step classified.
+    /// The sites in doubt: the target, the source, and every site that the failing step classified.
     pub ambiguous_sites: Vec<SiteName>,
-    /// Since when.
+    /// When the hold began.
     pub hold_time: Timestamp,
 }
 
-/// `status.unconfirmedPromotion`: a run ended `PromotedUnconfirmed` and names its target, which split-brain judgement keeps. It is
-/// no failover record, so it begins no cooldown, and it names nothing once another failover is recorded (PF-HEA-03).
+/// `status.unconfirmedPromotion`: the target of a run that ended `PromotedUnconfirmed`. Split-brain resolution keeps
+/// this site. It is not a failover record, so it starts no cooldown, and it no longer applies once another failover is
+/// recorded (PF-HEA-03).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UnconfirmedPromotion {
-    /// The run.
+    /// The run's ID.
     #[serde(rename = "runID")]
     pub run_id: RunId,
-    /// Its target.
+    /// The run's target site.
     pub target: SiteName,
     /// When the run ended.
     pub time: Timestamp,
-    /// The failover record that the naming holds beside.
+    /// The failover record that was current at the time. This entry applies only while that record is unchanged.
     #[serde(default)]
     pub baseline: ClaimBaseline,
 }
 
-/// `status.unattributedFence`: a run ended beside a read-only source whose fence it could not attribute to itself, or had no authority
-/// over. Automation never makes such a site writable, also once a later request has taken the run's block, until an administrator has
-/// opened one (PF-HEA-01).
+/// `status.unattributedFence`: a run ended with a read-only source, and could not attribute the fence to itself or had
+/// no authority over it. Automation does not make that site writable, even after a later request replaces the run
+/// record, until an administrator has made a site writable (PF-HEA-01).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UnattributedFence {
-    /// The run.
+    /// The run's ID.
     #[serde(rename = "runID")]
     pub run_id: RunId,
-    /// The fenced site; absent when the run's record does not name it, and then it may be any.
+    /// The fenced site. Absent when the run record does not name it, in which case it may be any site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteName>,
     /// When the run ended.
     pub time: Timestamp,
-    /// When a site was seen to take writes again: from then on the fence is history.
+    /// When a site was seen to accept writes again. From then on, this entry has no effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lift_time: Option<Timestamp>,
 }
@@ -350,10 +359,10 @@ pub struct UnattributedFence {
 /// The condition that summarises an automation hold (PF-HLD-01).
 pub const HELD_CONDITION: &str = "AutomaticFailoverHeld";
 
-/// The condition that one promotable site takes writes and every follower that a failover may need follows it.
+/// The condition that one promotable site is writable and every replica that a failover may need replicates from it.
 pub const READY_CONDITION: &str = "Ready";
 
-/// The condition that something is wrong with the sites.
+/// The condition that at least one site has a problem.
 pub const DEGRADED_CONDITION: &str = "Degraded";
 
 /// The condition that one cache is the master and all others replicate from it.
@@ -370,10 +379,10 @@ pub struct Condition {
     pub status: String,
     /// A CamelCase reason.
     pub reason: String,
-    /// For people.
+    /// A human-readable message.
     #[serde(default)]
     pub message: String,
-    /// The generation that it was made for.
+    /// The `metadata.generation` that the condition is based on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// When the status last changed.

@@ -1,44 +1,47 @@
-//! Why a failover does not go on, in words, and what to do about it.
+//! The output of `explain`: why a failover is not progressing, and what to do about it.
 
-use bloodraven_failover::automation_hold;
+use bloodraven_failover::ownership::automation_hold;
 use bloodraven_failover::planned::legacy;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
+use bloodraven_types::enums::{
+    EmergencyOutcome, EmergencyWaitReason, Outcome, Phase, Reason, RecoveryState, WaitReason,
+};
 use bloodraven_types::group::{HELD_CONDITION, READY_CONDITION, SiteStatus};
 use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::runbook::Section;
-use bloodraven_types::words::{
-    EmergencyOutcome, EmergencyWaitReason, Outcome, Phase, Reason, RecoveryState, WaitReason,
-};
 use bloodraven_types::{EmergencyFailover, Group, SiteState, Timestamp};
 
 use super::columns::fields;
 use super::emergency::{cause, known_loss};
-use super::reasons::{Explanation, of_deferral, of_emergency_phase, of_emergency_wait, of_phase, of_reason, of_wait};
+use super::reasons::{
+    Explanation, explain_deferral, explain_emergency_phase, explain_emergency_wait, explain_phase, explain_reason,
+    explain_wait,
+};
 use super::recovery::recovery;
 use super::runbook::{Seen, runbook};
 use super::silence::silence;
 use super::words::{ago, length};
 use crate::ending::Ending;
 
-/// The whole text; `event` is the newest refusal that left no block.
+/// Renders the explanation. `event` is the message of the newest refusal that left no run in the status.
 pub(crate) fn explain(group: &Group, event: Option<&str>, now: Timestamp) -> String {
     let mut text = silence(group, now);
-    let is_kept = text.is_empty();
-    text.push_str(&of_hold(group));
+    let is_status_fresh = text.is_empty();
+    text.push_str(&describe_hold(group));
     let emergency = current_emergency(group);
     if let Some(emergency) = emergency {
-        text.push_str(&of_emergency(group, emergency, now));
+        text.push_str(&describe_emergency(group, emergency, now));
         text.push('\n');
     }
-    text.push_str(&of_two_writers(group));
-    let without_writer = of_no_writer(group);
-    text.push_str(&without_writer);
-    if let Some(value) = not_taken_up(group) {
+    text.push_str(&describe_split_brain(group));
+    let write_outage = describe_write_outage(group);
+    text.push_str(&write_outage);
+    if let Some(value) = unprocessed_request(group) {
         text.push_str(&block(
-            &format!("{value:?} is asked for and not taken up yet"),
-            "bloodraven-admission and bloodraven-status-writer judge a request within a second",
+            &format!("request {value:?} has not been picked up yet"),
+            "bloodraven-admission and bloodraven-status-writer normally process a request within a second",
             None,
-            "see that both are running, that they watch this namespace, and that they reach the bus",
+            "check that both are running, watch this namespace and can reach the bus",
         ));
         text.push('\n');
     }
@@ -46,33 +49,40 @@ pub(crate) fn explain(group: &Group, event: Option<&str>, now: Timestamp) -> Str
         Some(run) => {
             if emergency.is_some() {
                 let asked = ago(run.start_time, now);
-                text.push_str(&format!("The planned failover that was asked for {asked}:\n"));
+                text.push_str(&format!("Planned failover requested {asked}:\n"));
             }
-            text.push_str(&of_run(group, run, now));
-            text.push_str(&how_to_withdraw(group, run));
+            text.push_str(&describe_run(group, run, now));
+            text.push_str(&cancel_hint(group, run));
         }
         None if legacy::is_live(group) => text.push_str(&reason_block(Reason::LegacyRunRefused, None)),
         None if group.status.legacy_run.is_some() => {
-            text.push_str("The latest planned failover has ended; another release wrote its record.\n");
+            text.push_str("The latest planned failover has finished; its record was written by another release.\n");
         }
-        None if not_taken_up(group).is_some() => {}
-        None => text.push_str("No planned failover was asked for yet.\n"),
+        None if unprocessed_request(group).is_some() => {}
+        None => text.push_str("No planned failover has been requested.\n"),
     }
     text.push_str(&recovery(group, now));
     if let Some(event) = event {
-        text.push_str(&format!("\nThe last refusal (an Event): {event}\n"));
+        text.push_str(&format!("\nLast refusal (from an Event): {event}\n"));
     }
-    // A block ends with an empty line, for what follows it.
+    // Each block ends with a blank separator line, which the last block does not need.
     text.truncate(text.trim_end().len());
     text.push('\n');
-    text.push_str(&of_sites(group, &text));
-    let has_writer = without_writer.is_empty();
-    text.push_str(&runbook(group, Seen { has_writer, is_kept }, now));
+    text.push_str(&describe_site_messages(group, &text));
+    let has_writer = write_outage.is_empty();
+    text.push_str(&runbook(
+        group,
+        Seen {
+            has_writer,
+            is_status_fresh,
+        },
+        now,
+    ));
     text
 }
 
-/// What the controllers say of sites, beside what is in the text already.
-fn of_sites(group: &Group, told: &str) -> String {
+/// Renders the controllers' messages about sites, except those that `rendered` already contains.
+fn describe_site_messages(group: &Group, rendered: &str) -> String {
     let mut lines: Vec<(Vec<&str>, &String)> = Vec::new();
     for site in &group.status.sites {
         let said = [&site.message, &site.sidecar_problem, &site.semi_sync_problem];
@@ -81,7 +91,7 @@ fn of_sites(group: &Group, told: &str) -> String {
             .into_iter()
             .flatten()
             .chain(problems)
-            .filter(|said| !told.contains(*said))
+            .filter(|said| !rendered.contains(*said))
         {
             match lines.iter_mut().find(|(_, text)| *text == said) {
                 Some((sites, _)) => sites.push(&site.name),
@@ -96,7 +106,7 @@ fn of_sites(group: &Group, told: &str) -> String {
     lines.into_iter().map(line).collect()
 }
 
-/// The emergency that is under way, or that has moved the role since the latest planned failover ended.
+/// The emergency failover that is in progress, or that promoted a site after the latest planned failover ended.
 fn current_emergency(group: &Group) -> Option<&EmergencyFailover> {
     let emergency = group.status.emergency.as_deref()?;
     let Some(result) = &emergency.result else {
@@ -111,36 +121,39 @@ fn current_emergency(group: &Group) -> Option<&EmergencyFailover> {
     (is_latest && result.outcome == EmergencyOutcome::Promoted).then_some(emergency)
 }
 
-/// A run that waits may have lost its annotation, by validation or to another request, so that only `cancel` is sure to end it.
-fn how_to_withdraw(group: &Group, run: &PlannedFailover) -> String {
+/// Suggests `cancel` for a waiting run. Removing the annotation is not reliable: validation may already have removed
+/// it, or another request may have replaced it.
+fn cancel_hint(group: &Group, run: &PlannedFailover) -> String {
     if !matches!(run.phase, Phase::Admitting | Phase::Deferred) || Ending::of(group).is_some() {
         return String::new();
     }
     let (target, name) = (&run.target_site, &group.key.name);
     format!(
-        "\nThe role moves to {target} when the wait is over. To withdraw the request: kubectl bloodraven cancel {name}\n"
+        "\n{target} will be promoted when the wait is over. To cancel the request: kubectl bloodraven cancel {name}\n"
     )
 }
 
-/// The hold that stands, whatever carries it; nothing without one.
-fn of_hold(group: &Group) -> String {
+/// Describes the automation hold, wherever it is recorded. Empty if there is none.
+fn describe_hold(group: &Group) -> String {
     let Some(standing) = automation_hold::standing(group) else {
         return String::new();
     };
-    let off = "all automation is off until an administrator has looked";
+    let off = "all automation is suspended until an administrator has checked the sites";
     let name = &group.key.name;
     let text = match (&group.status.planned_failover_hold, standing.run_id) {
         (Some(hold), _) => {
             let next = format!(
-                "look at {}; leave one writable, then: kubectl bloodraven ack-planned-failover-hold {name}",
+                "check {}; leave exactly one site writable, then run: kubectl bloodraven ack-planned-failover-hold \
+                 {name}",
                 super::words::list(&hold.ambiguous_sites),
             );
             let state = format!("held by run {} since {} ({})", hold.run_id, hold.hold_time, hold.reason);
-            block(&state, off, Some(of_reason(hold.reason).why), &next)
+            block(&state, off, Some(explain_reason(hold.reason).why), &next)
         }
         (None, Some(run_id)) => {
             let next = format!(
-                "look at every site; leave one writable, then: kubectl bloodraven ack-planned-failover-hold {name}"
+                "check every site; leave exactly one writable, then run: kubectl bloodraven ack-planned-failover-hold \
+                 {name}"
             );
             block(&format!("held by run {run_id}"), off, None, &next)
         }
@@ -152,15 +165,15 @@ fn of_hold(group: &Group) -> String {
                 &format!("held by the condition {HELD_CONDITION}"),
                 off,
                 detail.filter(|detail| !detail.is_empty()),
-                "look at every site; leave one writable, then remove the condition from the status",
+                "check every site; leave exactly one writable, then remove the condition from the status",
             )
         }
     };
     format!("{text}\n")
 }
 
-/// A group in which no site takes writes, while neither an emergency nor a planned failover is at work on it.
-fn of_no_writer(group: &Group) -> String {
+/// Describes a group that has no writable site and no failover in progress. Empty otherwise.
+fn describe_write_outage(group: &Group) -> String {
     let emergency = group
         .status
         .emergency
@@ -169,7 +182,7 @@ fn of_no_writer(group: &Group) -> String {
     let planned = group.run().is_some_and(|run| run.phase.needs_claim());
     let is_writable = |site: &SiteStatus| site.state == SiteState::Writable;
     // `activeSite` may still name a site that was just lost.
-    let is_there = |site: &SiteStatus| {
+    let is_reachable_primary = |site: &SiteStatus| {
         Some(site.name.as_str()) == group.status.active_site.as_ref().map(|active| active.as_str())
             && site.state != SiteState::Unreachable
     };
@@ -177,48 +190,49 @@ fn of_no_writer(group: &Group) -> String {
         .status
         .sites
         .iter()
-        .any(|site| is_writable(site) || is_there(site));
-    // A hold says what to do itself, and nothing begins while it stands.
+        .any(|site| is_writable(site) || is_reachable_primary(site));
+    // A hold has its own instructions, and no failover starts while it is in effect.
     let held = automation_hold::standing(group).is_some();
     if emergency || planned || has_writer || held || group.status.sites.is_empty() {
         return String::new();
     }
     let next = if group.spec.write_lease.enabled {
-        "nothing: an emergency failover begins within seconds of the loss; if none does, see that bloodraven-topology-manager runs"
+        "wait; an emergency failover starts within seconds. If none does, check that bloodraven-topology-manager is \
+         running"
     } else {
-        "promote a site by hand: without spec.writeLease no emergency failover can be safe"
+        "promote a site manually; emergency failover is not safe without spec.writeLease"
     };
     let ready = group
         .condition(READY_CONDITION)
         .map(|condition| condition.message.clone());
-    let silent = group
+    let unreachable = group
         .status
         .sites
         .iter()
         .filter(|site| site.state == SiteState::Unreachable);
-    let silent: Vec<String> = silent
+    let unreachable: Vec<String> = unreachable
         .map(|site| match &site.message {
             Some(message) => format!("{}: {message}", site.name),
-            None => format!("{} does not answer", site.name),
+            None => format!("{} is unreachable", site.name),
         })
         .collect();
     let detail = ready
         .filter(|detail| !detail.is_empty())
-        .unwrap_or_else(|| silent.join("; "));
+        .unwrap_or_else(|| unreachable.join("; "));
     let detail = Some(detail.as_str()).filter(|detail| !detail.is_empty());
     format!(
         "{}\n",
         block(
-            "no site takes writes",
-            "the primary is lost, or was fenced",
+            "no site accepts writes",
+            "the primary is lost or was fenced",
             detail,
             next
         )
     )
 }
 
-/// Sites that take writes beside each other.
-fn of_two_writers(group: &Group) -> String {
+/// Describes a group with more than one writable site. Empty otherwise.
+fn describe_split_brain(group: &Group) -> String {
     let writable = group
         .status
         .sites
@@ -229,24 +243,25 @@ fn of_two_writers(group: &Group) -> String {
         return String::new();
     }
     let text = block(
-        &format!("{} take writes at the same time", names.join(" and ")),
-        "each write makes two histories of one; the controllers fence one of the sites where it is certain which is right",
+        &format!("{} accept writes at the same time", names.join(" and ")),
+        "split brain: every write makes the sites diverge; the controllers fence a site only if the correct primary \
+         is certain",
         None,
-        "stop the application or lead it to one site, and go on as the runbook says",
+        "stop the application or point it at one site, then follow the runbook",
     );
     format!("{text}\n")
 }
 
-/// The request on the annotation that no run stands for.
-fn not_taken_up(group: &Group) -> Option<&str> {
+/// The value of the request annotation, if no run is in progress for it.
+fn unprocessed_request(group: &Group) -> Option<&str> {
     let waits = group.run().is_some_and(|run| !run.phase.is_terminal());
     group.annotation(PLANNED_FAILOVER).filter(|_| !waits)
 }
 
-fn of_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) -> String {
+fn describe_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) -> String {
     let source = run.source_site.as_ref().map_or("the primary", |site| site.as_str());
     let lost = format!(
-        "emergency: {source} was lost {} ({})",
+        "emergency failover: {source} was lost {} ({})",
         ago(run.start_time, now),
         cause(run)
     );
@@ -254,62 +269,63 @@ fn of_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) -> Strin
         let state = format!("{lost}; {target} was promoted {}", ago(result.completion_time, now));
         let next = format!("find out why {source} was lost: {}", Section::FailedOver.link());
         let why = if run.source_site == run.target_site {
-            "the same site was opened again"
+            "the same site was made writable again"
         } else {
-            "the role has moved"
+            "the primary has changed"
         };
         let left_behind = run.left_behind.as_ref().map(|set| format!("left behind: {set}"));
         let detail = known_loss(run).map(|loss| format!("lost: {loss}")).or(left_behind);
         return block(&state, why, detail.as_deref(), &next);
     }
     let Some(reason) = run.wait_reason else {
-        let Explanation { why, next } = of_emergency_phase(run.phase);
+        let Explanation { why, next } = explain_emergency_phase(run.phase);
         return block(&format!("{lost}; {}", run.phase), why, None, next);
     };
-    let Explanation { why, next } = of_emergency_wait(reason);
-    // What only an administrator can settle.
+    let Explanation { why, next } = explain_emergency_wait(reason);
+    // Only an administrator can decide between incomparable candidates.
     let choice = if reason == EmergencyWaitReason::IncomparableCandidates {
         format!(": kubectl bloodraven choose {} <site>", group.key.name)
     } else {
         String::new()
     };
-    let state = format!("{lost}; waits for {reason}");
+    let state = format!("{lost}; waiting: {reason}");
     block(&state, why, run.wait_detail.as_deref(), &format!("{next}{choice}"))
 }
 
-fn of_run(group: &Group, run: &PlannedFailover, now: Timestamp) -> String {
+fn describe_run(group: &Group, run: &PlannedFailover, now: Timestamp) -> String {
     if let Some(ending) = Ending::of(group) {
-        return of_ending(run, &ending);
+        return describe_ending(run, &ending);
     }
     let admission = &run.admission;
     match (run.phase, admission.wait_reason, admission.defer_reason) {
         (Phase::Admitting | Phase::Deferred, Some(reason), _) => {
-            let Explanation { why, next } = never_catches_up(group, run, reason).unwrap_or_else(|| of_wait(reason));
+            let Explanation { why, next } =
+                explain_permanent_lag(group, run, reason).unwrap_or_else(|| explain_wait(reason));
             let until = admission
                 .deadline_time
                 .map(|deadline| format!(", until {deadline} (in {})", length(now.whole_seconds(), deadline)));
-            let state = format!("waits for {reason}{}", until.unwrap_or_default());
+            let state = format!("waiting: {reason}{}", until.unwrap_or_default());
             block(&state, why, admission.wait_detail.as_deref(), next)
         }
         (Phase::Deferred, None, Some(reason)) => {
-            let Explanation { why, next } = of_deferral(reason);
+            let Explanation { why, next } = explain_deferral(reason);
             let retry = admission
                 .retry_time
-                .map(|retry| format!(", tried again at {retry} (in {})", length(now.whole_seconds(), retry)));
+                .map(|retry| format!(", next attempt at {retry} (in {})", length(now.whole_seconds(), retry)));
             let state = format!("deferred: {reason}{}", retry.unwrap_or_default());
             block(&state, why, Some(&run.message), next)
         }
         (phase, ..) => {
-            let Explanation { why, next } = of_phase(phase);
-            let state = format!("{phase}, began {}", ago(run.start_time, now));
+            let Explanation { why, next } = explain_phase(phase);
+            let state = format!("{phase}, started {}", ago(run.start_time, now));
             let detail = Some(run.message.as_str()).filter(|message| !message.is_empty());
             block(&state, why, detail, next)
         }
     }
 }
 
-/// A target that is no follower any more is behind for good: what it lacks is purged, or it holds what the primary does not.
-fn never_catches_up(group: &Group, run: &PlannedFailover, reason: WaitReason) -> Option<Explanation> {
+/// Explains a target that can never catch up, because it needs purged transactions or has errant ones.
+fn explain_permanent_lag(group: &Group, run: &PlannedFailover, reason: WaitReason) -> Option<Explanation> {
     let target = group
         .status
         .sites
@@ -317,44 +333,43 @@ fn never_catches_up(group: &Group, run: &PlannedFailover, reason: WaitReason) ->
         .find(|site| site.name == run.target_site.as_str())?;
     let why = match target.recovery_state.filter(|_| reason == WaitReason::TargetLagging)? {
         RecoveryState::NeedsReclone => {
-            "the target lacks transactions that the primary has purged: no waiting brings them"
+            "the target needs transactions that the primary has purged, so it cannot catch up"
         }
-        RecoveryState::RecoveryBlocked => {
-            "the target holds transactions that the primary does not, so it cannot follow it"
-        }
+        RecoveryState::RecoveryBlocked => "the target has errant transactions, so it cannot replicate from the primary",
         RecoveryState::RecoveryInProgress => return None,
     };
-    let next = "kubectl bloodraven cancel withdraws the request; how the target's data is replaced stands below";
+    let next = "cancel the request with kubectl bloodraven cancel, then reclone the target as shown below";
     Some(Explanation { why, next })
 }
 
-fn of_ending(run: &PlannedFailover, ending: &Ending) -> String {
+fn describe_ending(run: &PlannedFailover, ending: &Ending) -> String {
     let next_by_outcome = match ending.outcome {
-        Outcome::Succeeded => "nothing; look at the warnings, if there are any",
-        Outcome::NotStarted => "nothing was sent to any site",
+        Outcome::Succeeded => "no action needed; review any warnings",
+        Outcome::NotStarted => "no site was changed",
         Outcome::RolledBack => "the source is writable again",
         Outcome::SourceLeftFenced => {
-            "see which site is writable; if none becomes so by itself, unfence the most complete one by hand"
+            "check which site is writable; if none becomes writable automatically, unfence the most up-to-date one \
+             manually"
         }
         Outcome::PromotedUnconfirmed => {
-            "read read_only, super_read_only and gtid_executed on source and target before anything else"
+            "before any other action, check read_only, super_read_only and gtid_executed on the source and the target"
         }
-        Outcome::ManualRecoveryRequired => "put the sites in order by hand, then acknowledge the hold",
+        Outcome::ManualRecoveryRequired => "repair the sites manually, then acknowledge the hold",
     };
     let state = format!("ended {ending}");
     let detail = Some(run.message.as_str()).filter(|message| !message.is_empty());
     match ending.reason {
         Some(reason) => {
-            let Explanation { why, next } = of_reason(reason);
+            let Explanation { why, next } = explain_reason(reason);
             let next = format!("{next}; {next_by_outcome}");
             block(&state, why, detail, &next)
         }
-        None => block(&state, "the role has moved", detail, next_by_outcome),
+        None => block(&state, "the primary has changed", detail, next_by_outcome),
     }
 }
 
 fn reason_block(reason: Reason, detail: Option<&str>) -> String {
-    let Explanation { why, next } = of_reason(reason);
+    let Explanation { why, next } = explain_reason(reason);
     block(&reason.to_string(), why, detail, next)
 }
 

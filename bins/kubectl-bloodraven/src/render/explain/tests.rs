@@ -1,13 +1,12 @@
-//! What `explain` says of fixed groups.
+//! Tests of the `explain` output for fixture groups.
 
-use bloodraven_types::words::{DeferReason, EmergencyPhase};
+use bloodraven_types::enums::{DeferReason, EmergencyPhase};
 use serde_json::json;
 
 use super::*;
 use crate::fixture::{Fixture, now};
 
-/// Every reason to wait, to defer and to refuse or end has its explanation and a next step, and no two reasons of a kind are
-/// told in the same words. spec: X-DRY-01, PF-ADM-12, PF-OBS-01
+/// Every wait, deferral and failure reason has an explanation and a next step. spec: X-DRY-01, PF-ADM-12, PF-OBS-01
 #[test]
 fn every_reason_is_explained() {
     let mut text = String::new();
@@ -17,25 +16,24 @@ fn every_reason_is_explained() {
         text.push_str(&format!("{kind} {name}\n  why:  {why}\n  next: {next}\n"));
     };
     for reason in WaitReason::ALL {
-        add("wait", reason.as_str(), of_wait(*reason));
+        add("wait", reason.as_str(), explain_wait(*reason));
     }
     for reason in DeferReason::ALL {
-        add("defer", reason.as_str(), of_deferral(*reason));
+        add("defer", reason.as_str(), explain_deferral(*reason));
     }
     for reason in Reason::ALL {
-        add("end", reason.as_str(), of_reason(*reason));
+        add("end", reason.as_str(), explain_reason(*reason));
     }
     for reason in EmergencyWaitReason::ALL {
-        add("emergency wait", reason.as_str(), of_emergency_wait(*reason));
+        add("emergency wait", reason.as_str(), explain_emergency_wait(*reason));
     }
     for phase in EmergencyPhase::ALL {
-        add("emergency phase", phase.as_str(), of_emergency_phase(*phase));
+        add("emergency phase", phase.as_str(), explain_emergency_phase(*phase));
     }
     insta::assert_snapshot!("explanations", text);
 }
 
-/// A run that waits, one that is deferred, one that ended and a hold are told with the reason, its detail and the next step.
-/// spec: X-DRY-01
+/// Waiting, deferred and finished runs are shown with their reason, detail and next step. spec: X-DRY-01
 #[test]
 fn each_state_is_explained() {
     let waits = json!({ "admission": {
@@ -56,65 +54,66 @@ fn each_state_is_explained() {
     }
 }
 
-/// A target that can never have what the primary has is told as such, with the way out, and not as one that is behind.
+/// A target that can never catch up is reported as needing a reclone, not as lagging.
 #[test]
 fn a_target_that_never_catches_up() {
     let waits = json!({ "admission": { "deadlineTime": "2026-04-20T14:42:00Z", "waitReason": "TargetLagging" }});
     let mut stored = Fixture::admitting("Admitting").run(waits).value();
     let behind = explain(&bloodraven_crd::read(stored.clone()).unwrap(), None, now());
-    assert!(!behind.contains("no waiting brings them"), "{behind}");
+    assert!(!behind.contains("cannot catch up"), "{behind}");
     stored["status"]["sites"][1]["recoveryState"] = json!("NeedsReclone");
     let never = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
-    for words in ["no waiting brings them", "kubectl bloodraven reclone orders pdx --cold"] {
+    for words in ["cannot catch up", "kubectl bloodraven reclone orders pdx --cold"] {
         assert!(never.contains(words), "{words}: {never}");
     }
 }
 
-/// A group without a primary is told so and what follows, and a follower's error as the server said it. spec: X-DRY-01
+/// The output reports a missing primary with the next step, and quotes a replica's error verbatim. spec: X-DRY-01
 #[test]
 fn what_is_broken_is_told_first() {
     let error = "replication has stopped with an error: 1050 Table 't' already exists";
     let mut stored = Fixture::idle().value();
     stored["status"]["activeSite"] = json!(null);
     let two_writers = bloodraven_crd::read(stored.clone()).unwrap();
-    assert!(!explain(&two_writers, None, now()).contains("no site takes writes"));
+    assert!(!explain(&two_writers, None, now()).contains("no site accepts writes"));
     stored["status"]["sites"][0]["state"] = json!("unreachable");
     stored["status"]["sites"][1]["sourceConvergenceState"] = json!("Pending");
     stored["status"]["sites"][1]["sourceConvergenceReason"] = json!("MutationFailed");
     stored["status"]["sites"][1]["message"] = json!(error);
-    let told = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
+    let output = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
     for words in [
-        "no site takes writes",
-        "an emergency failover begins",
-        "Site pdx is no follower",
+        "no site accepts writes",
+        "an emergency failover starts",
+        "Site pdx is not replicating",
         error,
     ] {
-        assert!(told.contains(words), "{words}: {told}");
+        assert!(output.contains(words), "{words}: {output}");
     }
-    assert!(!explain(&Fixture::idle().group(), None, now()).contains("no site takes writes"));
+    assert!(!explain(&Fixture::idle().group(), None, now()).contains("no site accepts writes"));
 }
 
-/// A primary that has just been lost is told while it is still called active, and so are two writers. spec: X-DRY-01
+/// A lost primary is reported even while `activeSite` still names it. Two writable sites are reported too.
+/// spec: X-DRY-01
 #[test]
 fn a_lost_primary_and_two_writers_are_told() {
     for (site, state, expected) in [
-        (0, "unreachable", "iad does not answer"),
-        (1, "writable", "iad and pdx take writes at the same time"),
+        (0, "unreachable", "iad is unreachable"),
+        (1, "writable", "iad and pdx accept writes at the same time"),
     ] {
         let mut stored = Fixture::idle().value();
         stored["status"]["sites"][site]["state"] = json!(state);
-        let told = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
-        assert!(told.contains(expected), "{told}");
+        let output = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
+        assert!(output.contains(expected), "{output}");
     }
 }
 
-/// The explanation ends with the runbook's section about each state that it tells of, and has no such line where there is none.
+/// The output ends with a runbook link for each problem that it reports, and has no links for a healthy group.
 #[test]
 fn it_ends_with_the_runbook() {
     let sections = |mut stored: serde_json::Value| {
         stored["status"]["sites"][2]["state"] = json!("read-only");
-        let told = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
-        let links = told
+        let output = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
+        let links = output
             .lines()
             .filter_map(|line| line.strip_prefix("Runbook: k8s/runbook.md#"));
         links.map(str::to_owned).collect::<Vec<_>>()
@@ -124,8 +123,8 @@ fn it_ends_with_the_runbook() {
     lost["status"]["sites"][0]["state"] = json!("unreachable");
     let mut two = Fixture::idle().value();
     two["status"]["sites"][1]["state"] = json!("writable");
-    let mut parted = Fixture::idle().value();
-    parted["status"]["sites"][1]["recoveryState"] = json!("RecoveryBlocked");
+    let mut diverged = Fixture::idle().value();
+    diverged["status"]["sites"][1]["recoveryState"] = json!("RecoveryBlocked");
     let mut stopped = Fixture::idle().value();
     stopped["status"]["sites"][1]["sourceConvergenceReason"] = json!("MutationFailed");
     let mut alone = Fixture::idle().value();
@@ -135,7 +134,7 @@ fn it_ends_with_the_runbook() {
     for (stored, expected) in [
         (lost, &["mysqlgroupwithoutwriter", "mysqlsiteunreachable"][..]),
         (two, &["mysqlgroupwithtwowriters"]),
-        (parted, &["mysqlsitehasparted"]),
+        (diverged, &["mysqlsitehasparted"]),
         (stopped, &["mysqlreplicastopped"]),
         (alone, &["bloodravenwithoutleader"]),
         (Fixture::running("WaitingForLag").value(), &["mysqlfailoverstuck"]),
@@ -150,8 +149,8 @@ fn it_ends_with_the_runbook() {
     }
 }
 
-/// What stands beside the latest run is told too: a hold that only the condition carries, a request that was not taken up, and an
-/// emergency that waits. spec: X-DRY-01
+/// The output also covers state outside the latest run: a hold recorded only in the condition, an unprocessed request
+/// and a waiting emergency failover. spec: X-DRY-01
 #[test]
 fn what_stands_beside_the_run_is_explained() {
     let condition = json!([{
@@ -163,11 +162,11 @@ fn what_stands_beside_the_run_is_explained() {
         "sourceSite": "iad", "startTime": "2026-04-20T14:39:50Z", "waitReason": "ConsentMissing",
         "waitDetail": "\"pdx\": its sidecar does not answer", "waitTime": "2026-04-20T14:39:55Z",
     });
-    let mut parted = emergency.clone();
-    parted["waitReason"] = json!("IncomparableCandidates");
-    let parted = Fixture::idle().status("emergency", parted);
-    let told = explain(&parted.seen().group, None, now());
-    assert!(told.contains("kubectl bloodraven choose orders <site>"), "{told}");
+    let mut diverged = emergency.clone();
+    diverged["waitReason"] = json!("IncomparableCandidates");
+    let diverged = Fixture::idle().status("emergency", diverged);
+    let output = explain(&diverged.seen().group, None, now());
+    assert!(output.contains("kubectl bloodraven choose orders <site>"), "{output}");
     for (name, fixture) in [
         (
             "explain_held_by_condition",
@@ -180,10 +179,10 @@ fn what_stands_beside_the_run_is_explained() {
     }
 }
 
-/// An emergency that has promoted a site comes before an older planned failover, and is left out after a later one.
+/// An emergency failover that promoted a site is shown before an older planned failover, and omitted after a newer one.
 #[test]
 fn the_latest_failover_is_told_first() {
-    let told = |outcome: &str, end: &str| {
+    let output = |outcome: &str, end: &str| {
         let emergency = json!({
             "runID": crate::fixture::RUN, "revision": 9, "epoch": 2, "phase": "Ended", "cause": "PrimaryUnreachable",
             "sourceSite": "pdx", "targetSite": "iad", "startTime": end, "result": { "outcome": outcome, "completionTime": end },
@@ -194,25 +193,25 @@ fn the_latest_failover_is_told_first() {
             now(),
         )
     };
-    let later = told("Promoted", "2026-04-20T14:39:00Z");
+    let later = output("Promoted", "2026-04-20T14:39:00Z");
     assert!(later.lines().next().unwrap().contains("iad was promoted"), "{later}");
-    assert!(later.contains("The planned failover that was asked for"), "{later}");
-    assert!(!told("Promoted", "2026-04-20T14:00:00Z").contains("emergency"));
-    assert!(!told("NotNeeded", "2026-04-20T14:39:00Z").contains("emergency"));
+    assert!(later.contains("Planned failover requested"), "{later}");
+    assert!(!output("Promoted", "2026-04-20T14:00:00Z").contains("emergency"));
+    assert!(!output("NotNeeded", "2026-04-20T14:39:00Z").contains("emergency"));
 }
 
-/// What is said of several sites stands once, with all their names.
+/// A message that several sites share is printed once, with all their names.
 #[test]
 fn a_shared_message_is_told_once() {
     let mut stored = Fixture::idle().value();
     for site in [1, 2] {
         stored["status"]["sites"][site]["message"] = json!("no route");
     }
-    let told = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
-    assert!(told.contains("Sites pdx, ord: no route"), "{told}");
+    let output = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
+    assert!(output.contains("Sites pdx, ord: no route"), "{output}");
 }
 
-/// An emergency that has opened the lost site again has moved no role.
+/// An emergency failover that made the same site writable again is not reported as a change of primary.
 #[test]
 fn a_reopened_site_is_no_move() {
     let end = "2026-04-20T14:39:00Z";
@@ -220,6 +219,6 @@ fn a_reopened_site_is_no_move() {
         "runID": crate::fixture::RUN, "revision": 9, "epoch": 2, "phase": "Ended", "cause": "NoWriter",
         "sourceSite": "iad", "targetSite": "iad", "startTime": end, "result": { "outcome": "Promoted", "completionTime": end },
     });
-    let told = explain(&Fixture::idle().status("emergency", emergency).group(), None, now());
-    assert!(told.contains("the same site was opened again"), "{told}");
+    let output = explain(&Fixture::idle().status("emergency", emergency).group(), None, now());
+    assert!(output.contains("the same site was made writable again"), "{output}");
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use bloodraven_types::words::Durability;
+use bloodraven_types::enums::Durability;
 
 use super::faults::{ActiveStep, Scope};
 use super::{Abort, Episode};

@@ -12,7 +12,7 @@ use crate::soak::step::{Action, Step};
 /// The lab restarts a server after a clone. This delay keeps the test from starting a second one at that moment.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
 
-/// At the end of what a step is undone.
+/// The scope at whose end a step is undone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     Episode,

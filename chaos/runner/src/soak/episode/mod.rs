@@ -11,7 +11,7 @@ mod rows;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use bloodraven_types::words::Durability;
+use bloodraven_types::enums::Durability;
 
 use super::oracle::{self, Availability, Violation};
 use super::plan::Plan;
@@ -19,7 +19,7 @@ use super::step::Step;
 use super::testbed::Testbed;
 use faults::{ActiveStep, Scope};
 
-/// The longest write outage that the README promises: `leaseTimeout` + 15 s.
+/// The longest write outage that k8s/docs/guarantees.md promises: `leaseTimeout` + 15 s.
 const PROMISED_OUTAGE: Duration = Duration::from_secs(25);
 /// How long the product may take to notice a problem and to report it.
 const DETECTION_ALLOWANCE: Duration = Duration::from_secs(10);

@@ -1,47 +1,50 @@
-//! The record writer when its writes fail, and beside an ended run: stalls, markers, holds, and what is told of them once.
+//! The record writer's handling of failed writes and ended runs: stalls, terminal markers, holds, and reports that are
+//! made only once.
 
 use std::time::Duration;
 
+use bloodraven_failover::ownership::{automation_hold, claim};
 use bloodraven_failover::planned::{marked, stall};
-use bloodraven_failover::{Effect, Input, LogLine, Step, Verdict, Write, automation_hold, claim, deadlines, summary};
+use bloodraven_failover::status::summary;
+use bloodraven_failover::{Effect, Input, LogLine, Step, Verdict, Write, deadlines};
 use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
 use bloodraven_types::marker::TerminalMarker;
 use bloodraven_types::{EventReason, Group, ObjectUid, RunId, annotation};
 
 use super::{Handled, RecordWriter};
 
-/// The same complaint is repeated this often while it lasts.
-const COMPLAINT: Duration = Duration::from_secs(10);
+/// How often the same stall report is repeated while the stall lasts.
+const STALL_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// For how long what the fencer said of its statement counts: it says so again every two seconds.
-const FENCE_WORD: Duration = Duration::from_secs(5);
+/// How long the fencer's last report stays valid. The fencer repeats it every two seconds.
+const FENCE_REPORT_MAX_AGE: Duration = Duration::from_secs(5);
 
-/// What is told once, and what is tried at its own pace. None of it is needed by a successor.
+/// State for deduplicating reports and pacing retries. A successor process needs none of it.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
-    /// The object that was kept last.
+    /// The UID of the object that was read last.
     uid: Option<ObjectUid>,
     /// Whether that object's claim slot was held.
     slot_held: bool,
-    /// The last marker that proved nothing.
+    /// The last invalid terminal marker.
     bad_marker: Option<String>,
-    /// When the terminal record of a marked run was last tried.
+    /// When writing the terminal record of a marked run was last attempted.
     record_tried: Option<Duration>,
-    /// The last complaint about a stall, and when it was made.
-    complaint: Option<(String, Duration)>,
-    /// The run whose lack of a manager was told.
-    absence_told: Option<RunId>,
-    /// The hold that stood at the last look: its run and how many reminders of it were due.
+    /// The last stall report and its time.
+    stall_report: Option<(String, Duration)>,
+    /// The run for which an absent topology manager was reported.
+    absence_reported: Option<RunId>,
+    /// The hold in effect at the last check: its run, and how many reminders were due.
     held: Option<(Option<RunId>, u64)>,
-    /// What the fencer said last of its statement for a run, which could not be written, and when it came.
-    fence_told: Option<(RunId, Input, Duration)>,
-    /// When the group's summary was last refused.
+    /// The fencer's last report that could not be written, with its run and arrival time.
+    last_fence_report: Option<(RunId, Input, Duration)>,
+    /// When writing the group's summary last failed.
     summary_failed: Option<Duration>,
 }
 
 impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
-    /// Looks at a read of the object for what is told once.
-    pub(super) fn look_at(&mut self, group: &Group) {
+    /// Checks a fresh read for conditions that are logged once: a recreated group and an invalid terminal marker.
+    pub(super) fn inspect_read(&mut self, group: &Group) {
         if self.seen.uid.as_ref().is_some_and(|uid| *uid != group.uid) {
             if self.seen.slot_held {
                 tracing::warn!(group = %self.record.key, uid = %group.uid, "planned failover: the group was recreated; its claim slot starts empty");
@@ -57,13 +60,13 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         if let Some((value, error)) = bad
             && self.seen.bad_marker.as_ref() != Some(&value)
         {
-            tracing::warn!(group = %self.record.key, %error, "a terminal marker proves nothing and is ignored");
+            tracing::warn!(group = %self.record.key, %error, "ignoring an invalid terminal marker");
             self.seen.bad_marker = Some(value);
         }
     }
 
-    /// Whether this is another look at a marked run whose record was tried a moment ago (PF-DUR-07).
-    pub(super) fn too_soon(&mut self, group: &Group, input: &Input) -> bool {
+    /// Whether to skip a tick because writing a marked run's terminal record was attempted a moment ago (PF-DUR-07).
+    pub(super) fn should_skip_tick(&mut self, group: &Group, input: &Input) -> bool {
         if *input != Input::Tick || !marked::awaits_record(group) {
             return false;
         }
@@ -76,50 +79,52 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         false
     }
 
-    /// Leaves out what was told of this run before: a manager that is absent is told once (PF-DUR-09).
-    pub(super) fn not_told_yet(&mut self, group: &Group, effects: Vec<Effect>) -> Vec<Effect> {
+    /// Removes effects already reported for this run: an absent manager is reported only once (PF-DUR-09).
+    pub(super) fn drop_repeated_effects(&mut self, group: &Group, effects: Vec<Effect>) -> Vec<Effect> {
         let run = group.run().map(|run| run.run_id);
         let absence = |effect: &Effect| matches!(effect, Effect::Event { reason, .. } if *reason == EventReason::PlannedFailoverStalledManagerAbsent);
-        let (absent, mut told): (Vec<Effect>, Vec<Effect>) = effects.into_iter().partition(absence);
-        if !absent.is_empty() && self.seen.absence_told != run {
-            self.seen.absence_told = run;
-            told.extend(absent);
+        let (absent, mut reported): (Vec<Effect>, Vec<Effect>) = effects.into_iter().partition(absence);
+        if !absent.is_empty() && self.seen.absence_reported != run {
+            self.seen.absence_reported = run;
+            reported.extend(absent);
         }
-        told
+        reported
     }
 
-    /// A status write has committed: a stall of its run is over.
-    pub(super) async fn status_written(&mut self) {
+    /// Clears the run's stall after a status write has committed.
+    pub(super) async fn clear_stall(&mut self) {
         let Some(group) = self.record.known.clone() else { return };
         let Some(step) = stall::status_written(&group) else {
             return;
         };
-        self.seen.complaint = None;
-        // What is not removed now is removed after the next write, or with the run's end.
+        self.seen.stall_report = None;
+        // If this fails, the stall is cleared after the next write or at the end of the run.
         if let Ok(Some(committed)) = self.record.commit(&group, &step.write).await {
             self.remember(committed);
         }
     }
 
-    /// A write has failed for good in this pass: a status write may stall its run, a confirmation keeps the claim.
-    pub(super) async fn write_failed(&mut self, failed: &Step, input: &Input, error: &str) {
+    /// Handles a write that has finally failed in this pass. A failed status write may stall the run; a failed
+    /// confirmation keeps the claim.
+    pub(super) async fn handle_write_failure(&mut self, failed: &Step, input: &Input, error: &str) {
         match &failed.write {
             Write::Annotations(changes) => {
                 let confirms = changes.get(annotation::CONFIRMED).is_some_and(Option::is_some);
                 if let Some(group) = self.record.known.clone().filter(|_| confirms) {
                     let error = error.to_owned();
-                    self.complain(&group, Effect::Log(LogLine::ConfirmationNotRecorded { error }));
+                    self.report_stall(&group, Effect::Log(LogLine::ConfirmationNotRecorded { error }));
                 }
             }
             Write::Status(status) => {
-                // The claim may have moved, or the write may have been seen: only a read of now says whose failure it is.
+                // The claim may have moved, or the write may have committed after all. Only a fresh read shows whose
+                // failure this is.
                 self.record.known = None;
                 let Ok(group) = self.read().await else { return };
-                let input = &self.said_of_the_fence(&group, input);
+                let input = &self.latest_fence_input(&group, input);
                 match stall::status_failed(&group, status, input, self.record.clock.now()) {
                     Verdict::Nothing(effects) => {
                         for effect in effects {
-                            self.complain(&group, effect);
+                            self.report_stall(&group, effect);
                         }
                     }
                     Verdict::Write(step) => self.end_or_begin_stall(&group, &step).await,
@@ -128,18 +133,21 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         }
     }
 
-    /// The last write to fail may be a deadline's, which knows nothing of the fence: what the fencer has just said of its statement counts
-    /// instead. It says so again for as long as the record asks for the fence.
-    fn said_of_the_fence(&mut self, group: &Group, input: &Input) -> Input {
+    /// Substitutes the fencer's recent report for `input`, because the last failed write may come from a deadline,
+    /// which carries no information about the fence. The fencer repeats its report for as long as the record requests
+    /// the fence.
+    fn latest_fence_input(&mut self, group: &Group, input: &Input) -> Input {
         let now = self.record.clock.monotonic();
         let Some(run) = group.run().map(|run| run.run_id) else {
             return input.clone();
         };
         if let Input::Fence(_) = input {
-            self.seen.fence_told = Some((run, input.clone(), now));
+            self.seen.last_fence_report = Some((run, input.clone(), now));
         }
-        match &self.seen.fence_told {
-            Some((of, told, at)) if *of == run && now.saturating_sub(*at) < FENCE_WORD => told.clone(),
+        match &self.seen.last_fence_report {
+            Some((of, reported, at)) if *of == run && now.saturating_sub(*at) < FENCE_REPORT_MAX_AGE => {
+                reported.clone()
+            }
             Some(_) | None => input.clone(),
         }
     }
@@ -148,7 +156,7 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         match self.record.commit(group, &step.write).await {
             Ok(Some(committed)) => {
                 self.seen.record_tried = Some(self.record.clock.monotonic());
-                self.record.say(&committed, &step.effects).await;
+                self.record.emit_effects(&committed, &step.effects).await;
                 self.remember(committed);
             }
             // The next failed write tries again.
@@ -159,7 +167,7 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
                     reason: EventReason::PlannedFailoverStatusStalled,
                     message: message.clone(),
                 };
-                if self.complain(group, effect) {
+                if self.report_stall(group, effect) {
                     self.record
                         .store
                         .emit(group, EventReason::PlannedFailoverStatusStalled, &message)
@@ -169,23 +177,24 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         }
     }
 
-    /// Tells a complaint, unless it was made a moment ago.
-    fn complain(&mut self, group: &Group, effect: Effect) -> bool {
+    /// Reports a stall, unless the same report was made recently. Returns whether it was reported.
+    fn report_stall(&mut self, group: &Group, effect: Effect) -> bool {
         let now = self.record.clock.monotonic();
         let text = format!("{effect:?}");
         let repeated = self
             .seen
-            .complaint
+            .stall_report
             .as_ref()
-            .is_some_and(|(last, at)| *last == text && now.saturating_sub(*at) < COMPLAINT);
+            .is_some_and(|(last, at)| *last == text && now.saturating_sub(*at) < STALL_REPORT_INTERVAL);
         if !repeated {
-            self.seen.complaint = Some((text, now));
+            self.seen.stall_report = Some((text, now));
             (self.record.listener)(group, &effect);
         }
         !repeated
     }
 
-    /// Keeps what the status says in summary of its sites. No decision rests on it, so a write that fails is tried again at its own pace.
+    /// Updates the status's summary of the sites. No decision depends on it, so a failed write is retried at its own
+    /// pace.
     pub async fn summarise(&mut self) {
         let Some(group) = self.record.known.clone() else { return };
         let now = self.record.clock.monotonic();
@@ -201,21 +210,22 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
                 self.remember(committed);
                 None
             }
-            // Another writer changed the object: as it is now, it says what is due.
+            // Another writer changed the object. The next read shows whether an update is still due.
             Err(StoreError::Conflict { .. }) => {
                 self.record.known = None;
                 None
             }
             Err(error) => {
-                tracing::debug!(group = %self.record.key, %error, "the conditions of the group are not written yet");
+                tracing::debug!(group = %self.record.key, %error, "cannot write the group's conditions; will retry");
                 self.record.known = None;
                 Some(now)
             }
         };
     }
 
-    /// Tells of a hold that stands, every so often, and of one that nothing carries any more (PF-HLD-03, PF-HLD-05).
-    pub(super) async fn look_at_hold(&mut self) {
+    /// Periodically reports a hold that is in effect, and reports one that no durable record backs any more (PF-HLD-03,
+    /// PF-HLD-05).
+    pub(super) async fn report_hold(&mut self) {
         let Some(group) = self.record.known.clone() else { return };
         let standing = automation_hold::standing(&group);
         let before = self.seen.held.take();
@@ -226,7 +236,7 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
             )
         });
         let effects = match (before, standing, self.seen.held) {
-            (Some((run, told)), Some(standing), Some((_, due))) if run == standing.run_id && due > told => {
+            (Some((run, reported)), Some(standing), Some((_, due))) if run == standing.run_id && due > reported => {
                 vec![automation_hold::reminder(&group, standing)]
             }
             (Some((run, _)), None, _)
@@ -239,6 +249,6 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
             }
             (Some(_) | None, Some(_) | None, Some(_) | None) => Vec::new(),
         };
-        self.record.say(&group, &effects).await;
+        self.record.emit_effects(&group, &effects).await;
     }
 }

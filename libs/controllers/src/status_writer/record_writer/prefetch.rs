@@ -1,40 +1,39 @@
-//! What looks have found ahead of the record, until the record gets there.
+//! Keeps results that arrive before the record requests them.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bloodraven_failover::Input;
-use bloodraven_failover::claim;
-use bloodraven_failover::planned::prefetch::{LOOK_HOLDS_FOR, is_due, is_prefetched};
+use bloodraven_failover::ownership::claim;
+use bloodraven_failover::planned::prefetch::{PREFETCH_MAX_AGE, is_due, is_prefetched};
 use bloodraven_types::{Fact, Group, RunId, RunRef};
 
-/// How many facts a record writer can have a use for during one write: there are two kinds of them.
-const MOST_PENDING: usize = 8;
+/// How many queued facts are kept during one write. Only two kinds of fact are useful here.
+const MAX_PENDING: usize = 8;
 
-/// The latest facts that have reached the status writer while the record writer is busy. The record writer is given each in its turn as well,
-/// and it is acknowledged only then; but a record writer that knows already what its record waits for next need not ask for it. Clones share
-/// the facts.
+/// The latest facts that arrived while the record writer was busy. Each is still processed and acknowledged in turn,
+/// but a writer that already has the result for the next phase need not issue a command for it. Clones share the facts.
 #[derive(Clone, Debug, Default)]
 pub struct PendingFacts(Arc<Mutex<VecDeque<Pending>>>);
 
-/// A fact that has come.
+/// A queued fact.
 #[derive(Debug)]
 pub(super) struct Pending {
     pub(super) about: RunRef,
     fact: Fact,
-    /// When it came, monotonic.
+    /// Monotonic arrival time.
     at: Duration,
 }
 
 impl PendingFacts {
-    /// A fact has come. One that no record waits for before it asks is of no use here.
+    /// Queues a fact, if it is of a kind that can arrive before the record requests it.
     pub fn note(&self, about: &RunRef, fact: &Fact, at: Duration) {
         if !matches!(fact, Fact::CaughtUp(_) | Fact::CacheSynced(_)) {
             return;
         }
         let mut facts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if facts.len() == MOST_PENDING {
+        if facts.len() == MAX_PENDING {
             facts.pop_front();
         }
         facts.push_back(Pending {
@@ -44,26 +43,26 @@ impl PendingFacts {
         });
     }
 
-    /// What has come since this was last asked, in that order.
+    /// Takes the facts queued since the last call, in arrival order.
     pub(super) fn take(&self) -> VecDeque<Pending> {
         std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-/// The latest look of each kind. Kept in memory only: a record writer that starts anew hears of them again.
+/// The latest result of each kind. Kept in memory only, because a restarted record writer receives them again.
 #[derive(Debug, Default)]
-pub(super) struct Prefetched(Vec<Look>);
+pub(super) struct Prefetched(Vec<PrefetchedResult>);
 
 #[derive(Debug)]
-struct Look {
+struct PrefetchedResult {
     run: RunId,
     found: Input,
-    /// When it was heard of, monotonic.
+    /// Monotonic arrival time.
     at: Duration,
 }
 
 impl Prefetched {
-    /// Keeps what a later phase of the group's run waits for. Whether it was that.
+    /// Keeps an input that a later phase of the group's run needs. Returns whether it was kept.
     pub(super) fn keep(&mut self, group: &Group, input: &Input, now: Duration) -> bool {
         let Some(run) = claim::live_run(group).filter(|run| is_prefetched(run, input)) else {
             return false;
@@ -72,7 +71,7 @@ impl Prefetched {
         true
     }
 
-    /// Keeps a pending fact about the group's run, if it waits for that now or later.
+    /// Keeps a queued fact about the group's run, if the run needs it now or later.
     pub(super) fn keep_pending(&mut self, group: &Group, pending: Pending) {
         let Some(run) = claim::live_run(group) else { return };
         if let Some(input) = Input::from_fact(run.run_id, pending.fact)
@@ -84,18 +83,18 @@ impl Prefetched {
 
     fn put(&mut self, run: RunId, found: Input, at: Duration) {
         self.0
-            .retain(|look| look.run == run && look.found.name() != found.name());
-        self.0.push(Look { run, found, at });
+            .retain(|entry| entry.run == run && entry.found.name() != found.name());
+        self.0.push(PrefetchedResult { run, found, at });
     }
 
-    /// What the group's run waits for now, when it was found a moment ago.
+    /// Takes the result that the group's run is now waiting for, if it is recent enough.
     pub(super) fn due(&mut self, group: &Group, now: Duration) -> Option<Input> {
         let run = claim::live_run(group)?;
         let index = self
             .0
             .iter()
-            .position(|look| look.run == run.run_id && is_due(run, &look.found))?;
-        let look = self.0.swap_remove(index);
-        (now.saturating_sub(look.at) < LOOK_HOLDS_FOR).then_some(look.found)
+            .position(|entry| entry.run == run.run_id && is_due(run, &entry.found))?;
+        let entry = self.0.swap_remove(index);
+        (now.saturating_sub(entry.at) < PREFETCH_MAX_AGE).then_some(entry.found)
     }
 }

@@ -1,17 +1,20 @@
-//! Divergence that needs no reclone: errant transactions that change no data, and unacknowledged ones in a delayed replica's relay log.
+//! Divergence that needs no reclone: errant transactions that change no data, and unacknowledged ones in a delayed
+//! replica's relay log.
 
 use std::time::Duration;
 
-use bloodraven_failover::{durability, recovery};
+use bloodraven_failover::durability;
+use bloodraven_failover::repair::rejoin;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, ServerUuid, SiteName};
 
-use super::judge::set;
+use super::judge::parse_gtid_set;
 use crate::common::step_context::StepContext;
 
-/// How long an empty transaction is given to reach the binary log before the one that releases it is committed, and how often that is tried.
+/// How long an empty transaction gets to reach the binary log before the transaction that releases it is committed, and
+/// how many times that is tried.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(50);
 const RELEASE_ATTEMPTS: usize = 5;
 
@@ -24,9 +27,9 @@ pub(super) async fn harmless<D: Database, S: GroupStore, C: Clock>(
 ) -> Result<Option<GtidSet>, DatabaseError> {
     let site = session.address().site.clone();
     let (server, executed) = session.executed().await?;
-    let errant = divergent.intersect(&set(&site, &executed)?);
+    let errant = divergent.intersect(&parse_gtid_set(&site, &executed)?);
     let unapplied = divergent.subtract(&errant);
-    let is_harmless = (unapplied.is_empty() || recovery::may_discard_received(group, &site, &unapplied))
+    let is_harmless = (unapplied.is_empty() || rejoin::may_discard_received(group, &site, &unapplied))
         && (errant.is_empty() || ctx.errant.change_no_data(session, server, &errant).await?);
     Ok(is_harmless.then_some(errant))
 }
@@ -49,7 +52,8 @@ pub(super) async fn reconcile<D: Database, S: GroupStore, C: Clock>(
         return Ok(());
     }
     let committed = if semi_sync.is_some_and(|source| source.clients == source.wait_for) {
-        // The replica is not sent a GTID that it has, so it does not acknowledge it. Only a later commit ends that wait.
+        // The replica is not sent a GTID that it has, so it does not acknowledge it. Only a later commit ends that
+        // wait.
         let Some(first) = errant.singletons().next() else {
             return Ok(());
         };
@@ -70,7 +74,8 @@ pub(super) async fn reconcile<D: Database, S: GroupStore, C: Clock>(
     Ok(())
 }
 
-/// Commits an empty transaction of the primary's own after `waiting`, unless an application's commit has released that already.
+/// Commits an empty transaction with the primary's own UUID after `waiting`, unless an application's commit has already
+/// released `waiting`.
 async fn release(
     session: &mut impl DatabaseSession,
     clock: &impl Clock,

@@ -1,4 +1,4 @@
-//! The waits for write leases that one process has begun.
+//! The in-memory state of this process's waits for revoked write leases.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,23 +10,23 @@ use bloodraven_types::{RunId, SiteName};
 use crate::common::step_context::GivenCommand;
 use crate::topology_manager::latest_probes::LatestProbes;
 
-/// What this process remembers for the emergencies that it carries out: its waits, by run, and what it sees of the primaries.
+/// This process's state for emergency failovers: the lease waits by run, and the latest probes of the primaries.
 #[derive(Clone, Debug, Default)]
 pub struct Waits {
     waiters: Arc<Mutex<BTreeMap<RunId, Wait>>>,
     pub(super) latest_probes: LatestProbes,
 }
 
-/// One emergency's wait.
+/// The wait of one emergency failover.
 #[derive(Clone, Debug)]
 struct Wait {
-    /// The lost primary that it was begun for.
+    /// The lost primary for which the wait was started.
     source: Option<SiteName>,
     waiter: Waiter,
 }
 
 impl Waits {
-    /// No wait yet; losses are compared with these probes.
+    /// Creates an empty set of waits. Reported losses are verified against `latest_probes`.
     pub fn beside(latest_probes: LatestProbes) -> Self {
         Self {
             waiters: Arc::default(),
@@ -35,10 +35,10 @@ impl Waits {
     }
 
     /// Drops a wait that concerned an earlier primary, when the promoted site was lost too.
-    pub(super) fn leave_former(&self, given: &GivenCommand<EndLease>) {
+    pub(super) fn drop_stale_wait(&self, given: &GivenCommand<EndLease>) {
         let run = given.about.run_id;
         let mut waits = self.lock();
-        // The lease's holder says nothing here: a site that was lost before it was given the lease is not the one that has it.
+        // The lease holder cannot be used here: a site that was lost before it was granted the lease does not hold it.
         let is_former = waits.get(&run).is_some_and(|wait| wait.source != given.command.source);
         if given.command.revoked.is_none() && is_former {
             waits.remove(&run);
@@ -54,7 +54,7 @@ impl Waits {
         let source = given.command.source.clone();
         waits.insert(given.about.run_id, Wait { source, waiter });
         // Run ids are ordered by time, so this drops the oldest wait. It restarts if that run continues.
-        while waits.len() > MOST_WAITS {
+        while waits.len() > MAX_WAITS {
             waits.pop_first();
         }
     }
@@ -64,5 +64,5 @@ impl Waits {
     }
 }
 
-/// More emergencies than one process ever waits for at once.
-const MOST_WAITS: usize = 256;
+/// An upper bound, far above the number of emergency failovers that one process handles at once.
+const MAX_WAITS: usize = 256;

@@ -1,4 +1,4 @@
-//! One group: what is seen of its sites, and what is told of it.
+//! Tests of how a group's probes become its status and metrics.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -7,8 +7,8 @@ use bloodraven_sim::server::Server;
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::{Setting, World};
 use bloodraven_types::annotation::EMERGENCY_WITHOUT_LEASE;
+use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::{FailoverRecord, PlannedFailoverHold};
-use bloodraven_types::words::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::{Reason, RecloneRequest, RunId};
 use futures::future::ready;
 use uuid::Uuid;
@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::*;
 use crate::common::probe;
 
-/// Is asked at once, and notes how much news waits then.
+/// Gets a presence request immediately, and records how many site updates are queued at that moment.
 struct Asked {
     news: mpsc::Sender<SiteUpdate>,
     waiting: Arc<Mutex<Option<usize>>>,
@@ -24,7 +24,7 @@ struct Asked {
 
 impl Presence for Asked {
     async fn answer(&mut self, _: bool) -> bool {
-        let waiting = NEWS - self.news.capacity();
+        let waiting = UPDATE_QUEUE_CAPACITY - self.news.capacity();
         *self.waiting.lock().unwrap_or_else(PoisonError::into_inner) = Some(waiting);
         false
     }
@@ -43,13 +43,13 @@ fn context(world: &World) -> GroupContext<impl Database, impl GroupStore, impl C
     }
 }
 
-/// News that never ends keeps no program from learning that the group is looked after. spec: PF-DUR-09
+/// A steady stream of site updates does not starve presence requests. spec: PF-DUR-09
 #[test]
 fn a_question_is_answered_before_news() {
     let world = Setting::new(1).build();
     let first = Arc::new(world.group());
     let (_sender, group) = watch::channel(Arc::clone(&first));
-    let (sender, news) = mpsc::channel(NEWS);
+    let (sender, news) = mpsc::channel(UPDATE_QUEUE_CAPACITY);
     while sender.capacity() > 0 {
         let what = SiteChange::SemiSync(None);
         let piece = SiteUpdate {
@@ -70,10 +70,10 @@ fn a_question_is_answered_before_news() {
         .run(topology.run(news, presence, CancellationToken::new()))
         .unwrap();
     let waited = *waiting.lock().unwrap_or_else(PoisonError::into_inner);
-    assert_eq!(waited, Some(NEWS));
+    assert_eq!(waited, Some(UPDATE_QUEUE_CAPACITY));
 }
 
-/// What the status says of the first two sites after a look at each, and after that news of the first.
+/// The status of the target and the peer after both were probed and `news` was applied to the target.
 fn status_after(changes: [fn(&mut Server); 2], news: Option<SiteChange>) -> Vec<SiteStatus> {
     let world = Setting::new(1).build();
     let first = Arc::new(world.group());
@@ -86,7 +86,7 @@ fn status_after(changes: [fn(&mut Server); 2], news: Option<SiteChange>) -> Vec<
         let spec = first.site(&site.into()).unwrap();
         for _ in 0..2 {
             let look = world.run(probe::detect(&ctx, spec, Duration::from_secs(1))).unwrap();
-            topology.looked(&spec.name, &look, 0);
+            topology.apply_probe(&spec.name, &look, 0);
         }
         let state = ConvergenceState::Converged;
         let reason = ConvergenceReason::DirectSource;
@@ -97,13 +97,13 @@ fn status_after(changes: [fn(&mut Server); 2], news: Option<SiteChange>) -> Vec<
             detail: None,
         };
         let what = SiteChange::Converged(SOURCE.into(), converged);
-        topology.take_in(SiteUpdate {
+        topology.apply_update(SiteUpdate {
             site: site.into(),
             what,
         });
     }
     if let Some(what) = news {
-        topology.take_in(SiteUpdate {
+        topology.apply_update(SiteUpdate {
             site: TARGET.into(),
             what,
         });
@@ -113,7 +113,7 @@ fn status_after(changes: [fn(&mut Server); 2], news: Option<SiteChange>) -> Vec<
     vec![of(TARGET), of(PEER)]
 }
 
-/// Readers are sent to no replica that shuts them out, and the status says why. spec: X-OFF-01, PF-TOP-05
+/// Reads are not routed to a replica in `offline_mode`, and the status says why. spec: X-OFF-01, PF-TOP-05
 #[test]
 fn a_replica_in_offline_mode_serves_no_reads() {
     let sites = status_after([|server| server.offline_mode = true, |_| {}], None);
@@ -126,7 +126,8 @@ fn a_replica_in_offline_mode_serves_no_reads() {
     assert!(told.contains("offline_mode=ON"), "{told}");
 }
 
-/// A replica that has the latest primary's first transactions holds nothing alone, whatever the former primary lacks. What was known of it stays.
+/// A replica that has the new primary's first transactions has not diverged, even though the former primary lacks them.
+/// Its previous result is kept.
 /// report: B10
 #[test]
 fn a_former_primary_proves_no_loss() {
@@ -139,7 +140,7 @@ fn a_former_primary_proves_no_loss() {
         let ctx = topology.ctx.clone();
         for _ in 0..2 {
             let look = world.run(probe::detect(&ctx, site, Duration::from_secs(1))).unwrap();
-            topology.looked(&site.name, &look, 0);
+            topology.apply_probe(&site.name, &look, 0);
         }
     }
     let mut alone_by = |primary: &str, count: u64| {
@@ -150,7 +151,7 @@ fn a_former_primary_proves_no_loss() {
             divergent: Some(divergent),
             detail: None,
         };
-        topology.take_in(SiteUpdate {
+        topology.apply_update(SiteUpdate {
             site: PEER.into(),
             what: SiteChange::Converged(primary.into(), converged),
         });
@@ -163,18 +164,18 @@ fn a_former_primary_proves_no_loss() {
     assert_eq!(alone_by(TARGET, 7), Some(2));
 }
 
-/// The status says which sites are one server. report: B73
+/// The status reports two sites that resolve to the same server. report: B73
 #[test]
 fn two_sites_with_one_server_are_told() {
     let twin: fn(&mut Server) = |server| server.uuid = uuid_of("one");
     for site in status_after([twin, twin], None) {
         let told = site.message.unwrap_or_default();
-        assert!(told.contains("are one server"), "{}: {told}", site.name);
+        assert!(told.contains("have the same server UUID"), "{}: {told}", site.name);
     }
 }
 
-/// What alerts stand on is told with every look: a run that is under way, an automation hold, a site that only a copy brings back, and one that
-/// gets it. Nothing of it stands once the group is not looked after any more.
+/// The conditions behind alerts are reported on every probe: a run in progress, an automation hold, a site that needs a
+/// reclone, and a reclone in progress. All are cleared when the group is no longer managed.
 #[test]
 fn what_stands_is_told() {
     let world = Setting::new(1).build();
@@ -191,7 +192,7 @@ fn what_stands_is_told() {
     let (seen, updates) = (watch::channel(PrimarySight::Undecided).0, watch::channel(None).0);
     let mut topology = Topology::new(context, (group, &first), (seen, updates));
 
-    topology.tell_runs(&first);
+    topology.report_runs(&first);
     let idle = [
         "InFlight(\"planned\", false)",
         "InFlight(\"emergency\", false)",
@@ -199,7 +200,7 @@ fn what_stands_is_told() {
     ];
     assert_eq!(taken(), idle);
     let mut group = world.bring_to(Phase::Promoting);
-    topology.tell_runs(&group);
+    topology.report_runs(&group);
     assert_eq!(taken()[0], "InFlight(\"planned\", true)");
     let run = group.run().unwrap();
     group.status.planned_failover_hold = Some(PlannedFailoverHold {
@@ -210,14 +211,14 @@ fn what_stands_is_told() {
         ambiguous_sites: Vec::new(),
         hold_time: world.wall_clock(),
     });
-    topology.tell_runs(&group);
+    topology.report_runs(&group);
     assert_eq!(taken()[2], "Held(true)");
 
     for site in &first.spec.sites {
         let ctx = topology.ctx.clone();
         for _ in 0..2 {
             let look = world.run(probe::detect(&ctx, site, Duration::from_secs(1))).unwrap();
-            topology.looked(&site.name, &look, 0);
+            topology.apply_probe(&site.name, &look, 0);
         }
     }
     let purged = Converged {
@@ -226,7 +227,7 @@ fn what_stands_is_told() {
         divergent: None,
         detail: None,
     };
-    topology.take_in(SiteUpdate {
+    topology.apply_update(SiteUpdate {
         site: PEER.into(),
         what: SiteChange::Converged(SOURCE.into(), purged),
     });
@@ -239,7 +240,7 @@ fn what_stands_is_told() {
     };
     group.status.reclone = Some(Box::new(reclone::begun(&request, &survey, world.wall_clock())));
     drop(taken());
-    topology.observed(&group);
+    topology.publish_status(&group);
     let mut standing = taken();
     standing.retain(|report| report.contains("true"));
     let expected = ["NeedsReclone", "Recloning"].map(|what| format!("{what}({PEER:?}, true)"));
@@ -253,7 +254,7 @@ fn what_stands_is_told() {
     }
 }
 
-/// The status says when the certificate of a site's sidecar ends.
+/// The status shows when a sidecar's certificate expires.
 #[test]
 fn the_end_of_a_certificate_is_in_the_status() {
     let end = Timestamp::from_unix_seconds(2_000_000_000);
@@ -264,8 +265,8 @@ fn the_end_of_a_certificate_is_in_the_status() {
     );
 }
 
-/// A lost primary that has just been replaced is not told of again while the last look at its successor is older than the promotion. If the
-/// successor stays read-only, it is.
+/// A lost primary that has just been replaced is not reported again while the last probe of its successor predates the
+/// promotion. If the successor stays read-only, the loss is reported again.
 #[test]
 fn a_replaced_primary_is_not_lost_a_second_time() {
     let world = Setting::new(1).build();
@@ -286,7 +287,7 @@ fn a_replaced_primary_is_not_lost_a_second_time() {
                 .unwrap(),
         };
         for _ in 0..group.spec.failure_threshold {
-            topology.looked(&site.name, &look, 0);
+            topology.apply_probe(&site.name, &look, 0);
         }
     }
     let mut told_after = |group: &Group, seconds| {

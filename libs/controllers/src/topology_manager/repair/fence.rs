@@ -1,10 +1,10 @@
-//! Fencing a site that must not take writes: of a role that is never promoted (PF-TOP-06), or the second writer of a group
-//! (PF-TOP-02). Its applications' sessions are ended, so that pools do not keep it (report B68).
+//! Fences a site that must not accept writes: one whose role is never promoted (PF-TOP-06), or a group's second writer
+//! (PF-TOP-02). Application sessions are killed, so that connection pools do not stay on the site (report B68).
 
 use std::time::Duration;
 
+use bloodraven_failover::health::topology;
 use bloodraven_failover::repair::{self, Resolution, split};
-use bloodraven_failover::topology;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
 use bloodraven_types::{EventReason, Group, GroupKey, ServerUuid, SiteName, SiteRole};
 
@@ -14,27 +14,27 @@ use crate::common::step_context::StepContext;
 use crate::common::time::timeout;
 use crate::common::{lease, probe};
 
-/// Before a fence that could not be set or proven is tried again.
-const RETRY: Duration = Duration::from_millis(200);
-/// How long one fence is tried.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How long the candidates may take to say which servers they are: a site that must not take writes is fenced soon.
-const CANDIDATES: Duration = Duration::from_secs(1);
-/// How long the sessions of a fenced site are ended: a pool that comes back at once is told so too.
-const SESSIONS: Duration = Duration::from_secs(5);
+/// The delay before retrying a fence that could not be set or confirmed, and between rounds of killing sessions.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a fence is retried.
+const FENCE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the candidates may take to report their server UUIDs. It is short so that the fence is not delayed.
+const CANDIDATE_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to keep killing sessions on a fenced site, so that a pool that reconnects immediately is disconnected too.
+const KILL_SESSIONS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a fence came to.
+/// The result of a fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionsEnded {
-    /// How many sessions of applications were ended.
+    /// The number of application sessions killed.
     pub ended: u32,
 }
 
-/// Fences a site that is never promoted, whichever program or run holds the claim; the site's role and what is at work on it are read again
-/// under its authority lock.
+/// Fences a site that is never promoted, regardless of which controller or run holds the claim. The site's role and the
+/// operations in progress on it are read again under its role lock.
 ///
 /// # Errors
-/// Says what is in the way.
+/// [`Blocked`] with the reason that the site was not fenced.
 pub async fn fence_foreign<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
@@ -42,27 +42,32 @@ pub async fn fence_foreign<D: Database, S: GroupStore, C: Clock>(
 ) -> Result<SessionsEnded, Blocked> {
     let group = ctx.store.get(key).await?;
     let mut session = ctx.sessions.checked(&address(&group, site)?).await?;
-    // Before the lock: taking it would end the session of a run that is at work on the primary.
+    // Check before taking the lock, which would kill the session of a run that is working on the primary.
     let server = session.observe().await?.server_uuid;
-    is_no_candidates(ctx, &group, site, server).await?;
+    ensure_not_a_candidate(ctx, &group, site, server).await?;
     session.take_authority().await?;
     let group = ctx.store.get(key).await?;
     if !repair::must_not_write(&group, site) {
-        return Err(Blocked::Other(format!("site \"{site}\" may be written to by now")));
+        return Err(Blocked::Other(format!(
+            "site \"{site}\" is now allowed to accept writes"
+        )));
     }
-    set(ctx, &mut session, &group, site).await?;
-    ctx.give_back(session).await;
-    let ended = end_sessions(ctx, &address(&group, site)?).await;
+    set_fence(ctx, &mut session, &group, site).await?;
+    ctx.release_role_lock(session).await;
+    let ended = kill_application_sessions(ctx, &address(&group, site)?).await;
     let role = group.site(site).map_or("", |site| site.role.as_str());
-    let message = format!("site \"{site}\" took writes and is never promoted ({role}); {ended} sessions were ended");
-    told(ctx, &group, site, &message).await;
+    let message = format!(
+        "site \"{site}\" was writable but is not a primary candidate ({role}); fenced it and killed {ended} sessions"
+    );
+    report_fence(ctx, &group, site, &message).await;
     Ok(SessionsEnded { ended })
 }
 
-/// Fences one of several writers for the one that is kept: only under the claim, and only while the kept one is seen to take writes.
+/// Fences one of several writable sites in favour of the one that is kept. Acts only under the claim, and only while
+/// the kept site is confirmed to accept writes.
 ///
 /// # Errors
-/// Says what is in the way.
+/// [`Blocked`] with the reason that the site was not fenced.
 pub async fn fence_second_writer<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
@@ -75,11 +80,11 @@ pub async fn fence_second_writer<D: Database, S: GroupStore, C: Clock>(
     taken.release(ctx, |_| {}).await;
     let ended = fenced?;
     let message = format!(
-        "site \"{site}\" took writes beside \"{}\", which is kept ({}); {ended} sessions were ended",
+        "site \"{site}\" was writable at the same time as \"{}\", which is kept ({}); fenced \"{site}\" and killed {ended} sessions",
         resolution.keep,
         resolution.by.as_str()
     );
-    told(ctx, &group, site, &message).await;
+    report_fence(ctx, &group, site, &message).await;
     Ok(SessionsEnded { ended })
 }
 
@@ -93,12 +98,12 @@ async fn second_writer<D: Database, S: GroupStore, C: Clock>(
     let mut session = ctx.sessions.checked(&address(&group, site)?).await?;
     session.take_authority().await?;
     let group = taken.read(ctx).await?;
-    // Which writer to keep is decided once more, by the record as it is now.
+    // Decide again which writer to keep, from the current status.
     let writers = [resolution.keep.clone(), site.clone()];
     let still = split::resolve(&group, &writers).filter(|still| still.keep == resolution.keep);
     let keep = still.and_then(|still| group.site(&still.keep)).ok_or_else(|| {
         Blocked::Other(format!(
-            "the record does not say any more that \"{}\" is kept",
+            "the group's status no longer selects \"{}\" as the site to keep",
             resolution.keep
         ))
     })?;
@@ -106,18 +111,19 @@ async fn second_writer<D: Database, S: GroupStore, C: Clock>(
     match probe::one(ctx, keep).await {
         Ok(answer) if answer.server_uuid == server => return Err(one_server(site, &keep.name, server)),
         Ok(answer) if answer.serves_writes() => {}
-        Ok(_) => return Err(Blocked::Other(format!("\"{}\" takes no writes by now", keep.name))),
+        Ok(_) => return Err(Blocked::Other(format!("\"{}\" no longer accepts writes", keep.name))),
         Err(error) => return Err(Blocked::Other(error)),
     }
     let group = taken.read(ctx).await?;
-    set(ctx, &mut session, &group, site).await?;
-    ctx.give_back(session).await;
-    Ok(end_sessions(ctx, &address(&group, site)?).await)
+    set_fence(ctx, &mut session, &group, site).await?;
+    ctx.release_role_lock(session).await;
+    Ok(kill_application_sessions(ctx, &address(&group, site)?).await)
 }
 
-/// The addresses of two sites may lead to one server, as Services with overlapping selectors do: then a fence of the one that is never promoted
-/// would be the primary's. Where connections end at either server by turns, the write lease tells which one is the primary's.
-async fn is_no_candidates<D: Database, S: GroupStore, C: Clock>(
+/// Fails if `server` also belongs to a primary candidate. The addresses of two sites can lead to one server, for
+/// example through Services with overlapping selectors, and fencing the non-candidate would then fence the primary. If
+/// connections alternate between two servers, the write lease identifies the primary's.
+async fn ensure_not_a_candidate<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteName,
@@ -131,8 +137,8 @@ async fn is_no_candidates<D: Database, S: GroupStore, C: Clock>(
         .map(|other| &other.name)
         .collect();
     let (answers, lease) = futures::join!(
-        probe::sites_within(ctx, group, &others, CANDIDATES),
-        timeout(&ctx.clock, CANDIDATES, lease::known(&ctx.store, group))
+        probe::sites_within(ctx, group, &others, CANDIDATE_PROBE_TIMEOUT),
+        timeout(&ctx.clock, CANDIDATE_PROBE_TIMEOUT, lease::known(&ctx.store, group))
     );
     let holder = lease.and_then(Result::ok).flatten().map(|lease| lease.holder);
     let holder = holder.filter(|holder| holder.server_uuid == server && holder.site != *site);
@@ -149,67 +155,67 @@ fn one_server(site: &SiteName, other: &SiteName, server: ServerUuid) -> Blocked 
     Blocked::Other(topology::one_server(site.as_str(), other.as_str(), server))
 }
 
-/// Sets the fence and reads it back. What holds it up past the grace is ended (X-FEN-01).
-async fn set<D: Database, S: GroupStore, C: Clock>(
+/// Sets the fence and confirms it. Sessions that block it for longer than `fenceGrace` are killed (X-FEN-01).
+async fn set_fence<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     session: &mut D::Session,
     group: &Group,
     site: &SiteName,
 ) -> Result<(), Blocked> {
     if !session.observe().await?.is_writable() {
-        return Err(Blocked::Other(format!("site \"{site}\" is read-only by now")));
+        return Err(Blocked::Other(format!("site \"{site}\" is already read-only")));
     }
     let began = ctx.clock.monotonic();
     let mut blockers = ClearedBlockers::begin(began, group.spec.planned_failover.fence_grace.get());
     loop {
         let refused = match blockers.set_super_read_only(session, &ctx.clock).await {
             Ok(()) if session.observe().await?.is_fenced() => return Ok(()),
-            Ok(()) => "read_only and super_read_only do not both read ON right after it was set".to_owned(),
+            Ok(()) => "read_only and super_read_only are not both ON right after setting super_read_only".to_owned(),
             Err(error @ DatabaseError::Refused { .. }) => error.to_string(),
             Err(error) => return Err(error.into()),
         };
-        if ctx.clock.monotonic().saturating_sub(began) >= PATIENCE {
+        if ctx.clock.monotonic().saturating_sub(began) >= FENCE_TIMEOUT {
             return Err(Blocked::Other(refused));
         }
-        ctx.clock.sleep(RETRY).await;
+        ctx.clock.sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// Ends the sessions of applications, also of those that come while it is at it. How many; those that our account may not end
-/// are left, since they cannot write.
-async fn end_sessions<D: Database, S: GroupStore, C: Clock>(
+/// Kills application sessions, including those that connect in the meantime, and returns their number. Sessions that
+/// the account may not kill are left, since they cannot write.
+async fn kill_application_sessions<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     address: &ServerAddress,
 ) -> u32 {
     let began = ctx.clock.monotonic();
     let mut ended = 0_u32;
-    while ctx.clock.monotonic().saturating_sub(began) < SESSIONS {
-        match end_those_there(ctx, address).await {
+    while ctx.clock.monotonic().saturating_sub(began) < KILL_SESSIONS_TIMEOUT {
+        match kill_current_sessions(ctx, address).await {
             Ok(0) => break,
             Ok(count) => ended = ended.saturating_add(count),
             Err(error) => {
-                tracing::warn!(%address, %error, "the sessions of a fenced site cannot be ended; they cannot write");
+                tracing::warn!(%address, %error, "cannot kill the sessions on a fenced site; they cannot write");
                 break;
             }
         }
-        ctx.clock.sleep(RETRY).await;
+        ctx.clock.sleep(RETRY_INTERVAL).await;
     }
     ended
 }
 
-async fn end_those_there<D: Database, S: GroupStore, C: Clock>(
+async fn kill_current_sessions<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     address: &ServerAddress,
 ) -> Result<u32, DatabaseError> {
     let mut session = ctx.sessions.checked(address).await?;
     let mut ended = 0_u32;
-    // When the site was opened again meanwhile, its clients are not to be cut off.
+    // Do not disconnect clients if the site has been made writable again.
     if session.observe().await?.is_fenced() {
         for application in session.application_sessions().await? {
             match session.kill(application.id).await {
                 Ok(()) => ended = ended.saturating_add(1),
                 Err(error @ DatabaseError::Refused { .. }) => {
-                    tracing::debug!(session = application.id, user = application.user, %error, "a session cannot be ended");
+                    tracing::debug!(session = application.id, user = application.user, %error, "cannot kill a session");
                 }
                 Err(error) => return Err(error),
             }
@@ -219,12 +225,12 @@ async fn end_those_there<D: Database, S: GroupStore, C: Clock>(
     Ok(ended)
 }
 
-async fn told<D: Database, S: GroupStore, C: Clock>(
+async fn report_fence<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteName,
     message: &str,
 ) {
-    tracing::warn!(group = %group.key, %site, detail = message, "fenced a site that must not take writes");
+    tracing::warn!(group = %group.key, %site, detail = message, "fenced a site that must not accept writes");
     ctx.store.emit(group, EventReason::SiteFenced, message).await;
 }

@@ -1,18 +1,19 @@
-//! Setting right what was seen beside failovers: fencing a writer that must not be, and opening a primary that was left fenced.
+//! Repairs outside failovers: fencing a site that must not be writable, and making a primary that was left fenced
+//! writable again.
 //!
 //! ```text
-//! wanted ─► live look ─► claim (conditioned write) ─► authority lock ─► claim again ─► live look ─► statement ─► read back ─► release
+//! probe ─► claim (conditional write) ─► role lock ─► recheck claim ─► probe ─► statement ─► confirm ─► release
 //! ```
 //!
-//! Nothing is taken for granted of what made it wanted: under the claim and the lock everything is read again.
+//! The evidence that triggered a repair is not trusted: everything is read again under the claim and the role lock.
 
 mod fence;
 mod reassert;
 pub mod reclone;
 pub mod schedule;
 
-use bloodraven_failover::claim::{self, Claim};
-use bloodraven_failover::claimant::{self, ClaimRefusal, Claimant};
+use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_failover::repair::{self, reassert::NotNow};
 use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, ServerAddress, StoreError};
 use bloodraven_types::annotation::RECOVERY_CLAIM;
@@ -24,50 +25,50 @@ pub use reassert::reassert;
 
 use crate::common::step_context::StepContext;
 
-/// How long the claim stands when the process that took it is gone: far longer than any of these steps.
-const TTL: ConfigDuration = ConfigDuration::seconds(30);
-/// How often a release that meets other writers is tried.
-const RELEASES: usize = 8;
+/// How long the claim lasts if the process that took it dies. Far longer than any repair step.
+const CLAIM_TTL: ConfigDuration = ConfigDuration::seconds(30);
+/// How many times a release is attempted when it conflicts with other writers.
+const RELEASE_ATTEMPTS: usize = 8;
 
-/// Why nothing was done. It is looked at again.
+/// Why a repair was not made. The repair is retried later.
 #[derive(Debug, thiserror::Error)]
 pub enum Blocked {
-    /// Another program or run owns the sites.
+    /// Another controller or run holds the claim.
     #[error("{0:?} owns the sites")]
     Owned(Claim),
-    /// The claim is not to be had.
+    /// The claim could not be taken.
     #[error(transparent)]
     Claim(#[from] ClaimRefusal),
-    /// The live answers do not allow it.
+    /// The live probes do not allow the repair.
     #[error(transparent)]
     Evidence(#[from] NotNow),
-    /// A server did not do it.
+    /// A server operation failed.
     #[error(transparent)]
     Server(#[from] DatabaseError),
-    /// The record could not be read or written.
+    /// The group could not be read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Anything else, in words.
+    /// Any other reason.
     #[error("{0}")]
     Other(String),
 }
 
-/// The group's one slot, taken by this owner for one site.
+/// The group's claim, held by this owner for one site.
 struct Taken<'a> {
     key: &'a GroupKey,
     owner: &'a str,
     epoch: Epoch,
-    /// Whether it is an annotation, since the status could not be written.
-    beside: bool,
+    /// Whether the claim is stored in an annotation because the status could not be written.
+    in_annotation: bool,
 }
 
-/// Where the controllers reach a site of the group.
+/// The administrative address of a site.
 fn address(group: &Group, site: &SiteName) -> Result<ServerAddress, Blocked> {
     let found = group.site(site).map(ServerAddress::administrative);
     found.ok_or_else(|| Blocked::Other(format!("site \"{site}\" is not in spec.sites")))
 }
 
-/// Takes the claim for a site; what `change` makes of the status is in the same write.
+/// Takes the claim for a site, and applies `change` to the status in the same write.
 async fn take<'a, D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &'a Group,
@@ -80,7 +81,7 @@ async fn take<'a, D: Database, S: GroupStore, C: Clock>(
         kind: ClaimKind::Recovery,
         owner: owner.to_owned(),
         site: Some(site.clone()),
-        ttl: Some(TTL),
+        ttl: Some(CLAIM_TTL),
     };
     let taken = claimant::take(group, &claimant, ctx.clock.now())?;
     let committed = ctx.store.write_status(group, &change(taken.status)).await?;
@@ -88,14 +89,14 @@ async fn take<'a, D: Database, S: GroupStore, C: Clock>(
         key: &group.key,
         owner,
         epoch: committed.epoch(),
-        beside: false,
+        in_annotation: false,
     })
 }
 
-/// Takes the claim as [`take`] does, or beside the status when that cannot be written: a webhook that refuses every status write, which a
-/// run has just ended without, is not to keep its source read-only. The annotation is conditioned on the object's version like any
-/// claim, and a status write that is still on its way can no longer commit once it is there.
-async fn take_anyhow<'a, D: Database, S: GroupStore, C: Clock>(
+/// Takes the claim as [`take`] does, or in an annotation if the status cannot be written. A webhook that rejects every
+/// status write, and so has just ended a run, must not keep that run's source read-only. Like any claim, the annotation
+/// write is conditional on the object's version, and a status write still in flight cannot commit after it.
+async fn take_with_fallback<'a, D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &'a Group,
     owner: &'a str,
@@ -106,7 +107,7 @@ async fn take_anyhow<'a, D: Database, S: GroupStore, C: Clock>(
     if left.is_none() {
         match take(ctx, group, owner, site, change).await {
             Err(Blocked::Store(error @ (StoreError::Refused { .. } | StoreError::Ambiguous { .. }))) => {
-                tracing::warn!(group = %group.key, %error, "the status cannot be written; the claim of a repair is put beside it");
+                tracing::warn!(group = %group.key, %error, "cannot write the status; storing the repair's claim in an annotation");
             }
             taken => return taken,
         }
@@ -115,12 +116,12 @@ async fn take_anyhow<'a, D: Database, S: GroupStore, C: Clock>(
     repair::free_for(&now, owner).map_err(Blocked::Owned)?;
     let own = |claim: &ClaimStatus| claim.kind == Some(ClaimKind::Recovery) && claim.holder.as_deref() == Some(owner);
     if now.status.claim.as_ref().is_some_and(own) {
-        // The write was carried out after all.
+        // The status write succeeded after all.
         return Ok(Taken {
             key: &group.key,
             owner,
             epoch: now.epoch(),
-            beside: false,
+            in_annotation: false,
         });
     }
     let claim = ClaimStatus {
@@ -129,7 +130,7 @@ async fn take_anyhow<'a, D: Database, S: GroupStore, C: Clock>(
         holder: Some(owner.to_owned()),
         since: Some(ctx.clock.now().whole_seconds()),
         site: Some(site.clone()),
-        ttl: Some(TTL),
+        ttl: Some(CLAIM_TTL),
         renewals: 0,
     };
     let text = claim
@@ -141,22 +142,22 @@ async fn take_anyhow<'a, D: Database, S: GroupStore, C: Clock>(
         key: &group.key,
         owner,
         epoch: committed.epoch(),
-        beside: true,
+        in_annotation: true,
     })
 }
 
 impl Taken<'_> {
-    /// The group as it is now, if the claim is still this very taking.
+    /// Reads the group, and fails unless the claim is still held by this owner in this epoch.
     async fn read<D: Database, S: GroupStore, C: Clock>(&self, ctx: &StepContext<D, S, C>) -> Result<Group, Blocked> {
         let group = ctx.store.get(self.key).await?;
-        if self.is_of(&group) {
+        if self.is_held_in(&group) {
             Ok(group)
         } else {
             Err(Blocked::Owned(claim::holder(&group)))
         }
     }
 
-    fn is_of(&self, group: &Group) -> bool {
+    fn is_held_in(&self, group: &Group) -> bool {
         let own = Claim::Other {
             kind: ClaimKind::Recovery,
             holder: self.owner.to_owned(),
@@ -164,26 +165,27 @@ impl Taken<'_> {
         claim::holder(group) == own && group.epoch() == self.epoch
     }
 
-    /// Gives the claim back, with what `change` makes of the status in the same write. A claim that could not be given back lapses.
+    /// Releases the claim, and applies `change` to the status in the same write. A claim that cannot be released
+    /// expires.
     async fn release<D: Database, S: GroupStore, C: Clock>(
         self,
         ctx: &StepContext<D, S, C>,
         change: impl Fn(&mut GroupStatus),
     ) {
-        for _ in 0..RELEASES {
+        for _ in 0..RELEASE_ATTEMPTS {
             let group = match self.read(ctx).await {
                 Ok(group) => group,
                 Err(Blocked::Owned(_)) => return,
                 Err(error) => {
-                    tracing::debug!(group = %self.key, %error, "the claim is not given back yet");
+                    tracing::debug!(group = %self.key, %error, "could not release the claim yet");
                     continue;
                 }
             };
-            if self.beside {
+            if self.in_annotation {
                 let gone = [(RECOVERY_CLAIM.to_owned(), None)].into_iter().collect();
                 match ctx.store.write_annotations(&group, &gone).await {
                     Ok(_) => return,
-                    Err(error) => tracing::debug!(group = %self.key, %error, "the claim is not given back yet"),
+                    Err(error) => tracing::debug!(group = %self.key, %error, "could not release the claim yet"),
                 }
                 continue;
             }
@@ -193,9 +195,9 @@ impl Taken<'_> {
             change(&mut status);
             match ctx.store.write_status(&group, &status).await {
                 Ok(_) => return,
-                Err(error) => tracing::debug!(group = %self.key, %error, "the claim is not given back yet"),
+                Err(error) => tracing::debug!(group = %self.key, %error, "could not release the claim yet"),
             }
         }
-        tracing::warn!(group = %self.key, "the claim of a repair could not be given back; it lapses by itself");
+        tracing::warn!(group = %self.key, "could not release the repair's claim; it will expire automatically");
     }
 }

@@ -1,23 +1,24 @@
-//! The re-assert: the named primary is opened again, when every other site answers read-only and it lacks nothing (PF-HEA-02).
+//! The re-assert: makes the recorded primary writable again if every other site is read-only and the primary lacks no
+//! transaction (PF-HEA-02).
 
 use bloodraven_failover::repair::{self, Named, reassert as rule};
 use bloodraven_ports::{Clock, Database, DatabaseSession, GroupStore, Sidecars};
 use bloodraven_types::group::GroupStatus;
 use bloodraven_types::{EventReason, Group, GroupKey, HolderIdentity, ServerUuid, StepState};
 
-use super::{Blocked, Taken, address, take_anyhow};
+use super::{Blocked, Taken, address, take_with_fallback};
 use crate::common::lease;
 use crate::common::probe;
 use crate::common::role;
 use crate::common::step_context::StepContext;
 
-/// Opens the named primary of a group without one. Says which server it was.
+/// Makes the recorded primary writable in a group that has no writable site, and returns that primary.
 ///
-/// The answers are judged before the claim is taken, so that a group which cannot be helped is not written to, and once more
-/// under the claim and the server's authority lock.
+/// The probes are evaluated before the claim is taken, so that a group that cannot be repaired is not written to, and
+/// again under the claim and the server's role lock.
 ///
 /// # Errors
-/// Says what is in the way; nothing was opened then, or that is not known.
+/// [`Blocked`] with the reason. The site was not made writable, or the outcome is unknown.
 pub async fn reassert<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
     ctx: &StepContext<D, S, C>,
     sidecars: &P,
@@ -36,12 +37,12 @@ pub async fn reassert<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
     }
     let before = group.status.reassert.clone();
     let now = ctx.clock.now();
-    let taken = take_anyhow(ctx, &group, owner, &named.site, |status| {
+    let taken = take_with_fallback(ctx, &group, owner, &named.site, |status| {
         rule::intended(status, &named, server, now)
     })
     .await?;
     let mut sent = false;
-    let opened = open(ctx, &taken, &named, server, &mut sent).await;
+    let opened = make_writable(ctx, &taken, &named, server, &mut sent).await;
     let applied = opened.is_ok();
     taken
         .release(ctx, |status: &mut GroupStatus| match (applied, sent) {
@@ -50,13 +51,13 @@ pub async fn reassert<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
                     reassert.state = StepState::Applied;
                 }
             }
-            // Nothing was opened, so nothing counts against the next try.
+            // No statement was sent, so this attempt does not count against the next one.
             (false, false) => status.reassert.clone_from(&before),
             (false, true) => {}
         })
         .await;
     opened?;
-    let message = format!("site \"{}\" was left read-only and takes writes again", named.site);
+    let message = format!("site \"{}\" was left read-only and is writable again", named.site);
     ctx.store.emit(&group, EventReason::PrimaryReasserted, &message).await;
     Ok(named)
 }
@@ -68,10 +69,10 @@ async fn named<D: Database, S: GroupStore, C: Clock>(
     let lease = lease::known(&ctx.store, group).await;
     let lease = lease.map_err(|error| Blocked::Other(error.to_string()))?;
     let named = rule::named(group, lease.as_ref());
-    named.ok_or_else(|| Blocked::Other("nothing names the primary any more".to_owned()))
+    named.ok_or_else(|| Blocked::Other("no site is recorded as the primary any more".to_owned()))
 }
 
-async fn open<D: Database, S: GroupStore, C: Clock>(
+async fn make_writable<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     taken: &Taken<'_>,
     named: &Named,
@@ -94,15 +95,15 @@ async fn open<D: Database, S: GroupStore, C: Clock>(
     let found = rule::judge(&group, named, &answers)?;
     if found != server {
         return Err(Blocked::Other(format!(
-            "site \"{}\" is server {found} by now",
+            "site \"{}\" is now a different server ({found})",
             named.site
         )));
     }
-    // A silent API server may have held the answers up: the claim is read again right before the write.
+    // A slow API server may have delayed the probes, so read the claim again right before the write.
     let group = taken.read(ctx).await?;
     if address(&group, &named.site)? != locked {
         return Err(Blocked::Other(format!(
-            "site \"{}\" has another address by now",
+            "the address of site \"{}\" has changed",
             named.site
         )));
     }
@@ -110,7 +111,7 @@ async fn open<D: Database, S: GroupStore, C: Clock>(
     let window = lease::give((&ctx.store, &ctx.clock), &group, lease, &holder)
         .await
         .map_err(Blocked::Other)?;
-    if let Some(newer) = probe::refreshed(ctx, &group, &except, began).await {
+    if let Some(newer) = probe::refresh_if_stale(ctx, &group, &except, began).await {
         answers.extend(newer);
         rule::judge(&group, named, &answers)?;
     }
@@ -121,11 +122,11 @@ async fn open<D: Database, S: GroupStore, C: Clock>(
     let opened = session.observe().await?;
     if opened.server_uuid != server || !opened.serves_writes() {
         let detail = format!(
-            "site \"{}\" does not read writable right after it was opened",
+            "site \"{}\" does not report being writable right after read-only mode was turned off",
             named.site
         );
         return Err(Blocked::Other(detail));
     }
-    ctx.give_back(session).await;
+    ctx.release_role_lock(session).await;
     Ok(())
 }

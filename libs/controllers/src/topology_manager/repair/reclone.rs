@@ -1,22 +1,23 @@
-//! Replacing a site's data by another site's, as an administrator has asked for.
+//! Reclones: replacing a site's data with a clone of another site, at an administrator's request.
 //!
 //! ```text
-//! begin:   live look ─► annotation removed ─► claim + Preparing
-//! advance: claim ─► donor ─► authority lock ─► live look ─► shut ─► Cloning recorded ─► CLONE INSTANCE ─► release
-//!          looks until the server is back with its new data ─► Rejoining ─► convergence ─► Succeeded
+//! begin:   probe ─► annotation removed ─► claim + Preparing
+//! advance: claim ─► donor ─► role lock ─► probe ─► close ─► Cloning recorded ─► CLONE INSTANCE ─► release
+//!          poll until the server is back with its new data ─► Rejoining ─► convergence ─► Succeeded
 //! ```
 //!
-//! The claim is held while the data is given up, and not while it is copied: an emergency, and whatever else keeps a group writable, never
-//! waits for a copy. Each step is read off the record and the server, so that the next process goes on where the last one ended.
+//! The claim is held while the old data is discarded, but not during the clone, so an emergency failover or any other
+//! action that keeps the group writable never waits for a clone. Each step is derived from the status and the server,
+//! so that a new process continues where the last one stopped.
 
 mod begin;
 mod copy;
 mod ending;
 
-use bloodraven_failover::reclone::{self as rule, Progress, Survey};
-use bloodraven_failover::roles::published_primary;
+use bloodraven_failover::repair::reclone::{self as rule, Progress, Survey};
+use bloodraven_failover::status::roles::published_primary;
 use bloodraven_ports::{Clock, Database, GroupStore};
-use bloodraven_types::words::ReclonePhase;
+use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::{Group, GroupKey, Reclone, SiteName};
 
 pub use begin::begin;
@@ -27,23 +28,23 @@ use super::Blocked;
 use crate::common::probe;
 use crate::common::step_context::StepContext;
 
-/// What a step came to.
+/// The result of one reclone step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Advanced {
-    /// Nothing is asked for and nothing is under way.
+    /// No reclone is requested or in progress.
     Idle,
-    /// It goes on by itself, and is looked at again.
+    /// The reclone is in progress and will be checked again.
     Waiting,
-    /// A copy was begun.
+    /// A clone was started.
     Copying(SiteName),
-    /// It has ended.
+    /// The reclone has succeeded or failed.
     Ended(SiteName),
 }
 
-/// Takes the reclone that is under way a step further.
+/// Advances the reclone in progress by one step.
 ///
 /// # Errors
-/// Says what is in the way; it is tried again until `spec.cloneTimeout` is over.
+/// [`Blocked`] with the reason. The step is retried until `spec.cloneTimeout` expires.
 pub async fn advance<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
@@ -54,19 +55,27 @@ pub async fn advance<D: Database, S: GroupStore, C: Clock>(
         return Ok(Advanced::Idle);
     };
     let Some(site) = group.site(&reclone.site) else {
-        let message = "the site is not in spec.sites any more".to_owned();
+        let message = "the site is no longer in spec.sites".to_owned();
         return end(ctx, &group, reclone, (ReclonePhase::Failed, message)).await;
     };
-    // An emergency may promote it before its copy as well as behind it, and nothing is done to a primary. That it is named here is no former state:
-    // a reclone begins while another site is named, by a write that is refused when that has changed, and a site is named only while applications
-    // can write to it. A program or an administrator has opened it since.
+    // An emergency failover can promote the site before or after the clone, and a primary is never touched. The status
+    // cannot be stale here: a reclone starts while another site is the primary, with a write that fails if that has
+    // changed, and a site is named primary only while applications can write to it. So a controller or an administrator
+    // has made this site writable since.
     if [group.status.active_site.as_ref(), published_primary(&group)].contains(&Some(&reclone.site)) {
         return promoted(ctx, &group, site, reclone).await;
     }
     let overdue = ctx.clock.now() >= reclone.start_time.after(group.spec.clone_timeout.get());
     let progress = match reclone.phase {
         ReclonePhase::Preparing if overdue => {
-            return give_up(ctx, &group, owner, reclone, "no copy could be begun in time").await;
+            return give_up(
+                ctx,
+                &group,
+                owner,
+                reclone,
+                "the clone could not be started within spec.cloneTimeout",
+            )
+            .await;
         }
         ReclonePhase::Preparing => return attempt(ctx, &group, owner, &reclone).await,
         ReclonePhase::Rejoining => return rejoin(ctx, &group, owner, reclone, overdue).await,
@@ -75,7 +84,7 @@ pub async fn advance<D: Database, S: GroupStore, C: Clock>(
     };
     match progress {
         Progress::Copied => {
-            let message = "the data is there; the site is made a follower of the primary";
+            let message = "the clone is complete; configuring the site as a replica of the primary";
             let next = Reclone {
                 phase: ReclonePhase::Rejoining,
                 message: message.to_owned(),
@@ -85,24 +94,41 @@ pub async fn advance<D: Database, S: GroupStore, C: Clock>(
             Ok(Advanced::Waiting)
         }
         Progress::Copying if overdue => {
-            give_up(ctx, &group, owner, reclone, "the copy took too long and was ended").await
+            give_up(
+                ctx,
+                &group,
+                owner,
+                reclone,
+                "the clone exceeded spec.cloneTimeout and was cancelled",
+            )
+            .await
         }
         Progress::Silent(error) if overdue => {
-            let why = format!("the server did not come back with its copy; start it by hand: {error}");
+            let why = format!("the server did not come back after the clone; start it manually: {error}");
             give_up(ctx, &group, owner, reclone, &why).await
         }
         Progress::Copying | Progress::Silent(_) => Ok(Advanced::Waiting),
-        Progress::Broken if overdue => give_up(ctx, &group, owner, reclone, "no copy came to its end in time").await,
+        Progress::Broken if overdue => {
+            give_up(
+                ctx,
+                &group,
+                owner,
+                reclone,
+                "no clone attempt completed within spec.cloneTimeout",
+            )
+            .await
+        }
         Progress::Broken => attempt(ctx, &group, owner, &reclone).await,
         Progress::Replaced(server) => {
-            let why = format!("the site is server {server} by now");
+            let why = format!("the site is now a different server ({server})");
             give_up(ctx, &group, owner, reclone, &why).await
         }
     }
 }
 
-/// Every site, and the primary once more: what was on its way to the others it has by then.
-async fn look<D: Database, S: GroupStore, C: Clock>(
+/// Probes every site and then the primary again, so that the primary's GTID set includes anything that was in transit
+/// to the others.
+async fn survey_sites<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteName,

@@ -1,6 +1,7 @@
-//! Handing the application's events over to a new primary, after every kind of promotion and off its write outage (report B75).
+//! Enables the application's scheduled events on a new primary, after any kind of promotion and outside its write
+//! outage (report B75).
 
-use bloodraven_failover::schedule as rule;
+use bloodraven_failover::repair::schedule as rule;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore};
 use bloodraven_types::observation::ScheduledEvent;
 use bloodraven_types::schedule::EventSchedule;
@@ -9,14 +10,14 @@ use bloodraven_types::{EventReason, Group, GroupKey, SiteName};
 use super::{Blocked, address};
 use crate::common::step_context::StepContext;
 
-/// Refusals that pass: a lock that is held, a deadlock, a server that was fenced meanwhile.
-const PASSING: [u16; 4] = [1205, 1213, 1290, 1836];
+/// Transient MySQL errors: lock wait timeout, deadlock, or a server that was fenced in the meantime.
+const TRANSIENT_ERRORS: [u16; 4] = [1205, 1213, 1290, 1836];
 
-/// Sees to it that the events which fired at the former primary fire at the present one, and keeps on the record which those are.
-/// Gives the names of those that were switched on.
+/// Enables on the current primary the scheduled events that ran on the former one, and records them in the status.
+/// Returns the names of the events that it enabled.
 ///
 /// # Errors
-/// Says what is in the way; the rest is done at the next try.
+/// [`Blocked`] with the reason. The next attempt does the remaining work.
 pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
@@ -33,7 +34,7 @@ pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
         Some(known) if known.site != primary => {
             let due = rule::to_enable(known, events_of(ctx, &group, &known.site).await.as_deref(), &events);
             if !due.is_empty() {
-                // A silent former primary has taken so long that the record has changed since.
+                // Waiting for an unreachable former primary can take long enough for the status to change.
                 let now = still_primary(ctx, key, owner, &primary).await?;
                 store(ctx, &now, rule::intent(&primary, &due, &events)).await?;
             }
@@ -70,7 +71,8 @@ pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
     Ok(enabled)
 }
 
-/// The group as it is now. A run that has taken the role away since holds the claim, or has another primary on the record.
+/// Reads the group, and fails if `primary` has been demoted since. A run that demoted it either holds the claim or has
+/// recorded another primary.
 async fn still_primary<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
@@ -81,11 +83,11 @@ async fn still_primary<D: Database, S: GroupStore, C: Clock>(
     if rule::due(&group, owner) == Some(primary) {
         return Ok(group);
     }
-    let moved = format!("\"{primary}\" is not the primary any more, or is being worked on");
+    let moved = format!("\"{primary}\" is no longer the primary, or another operation holds the claim");
     Err(Blocked::Other(moved))
 }
 
-/// What was switched on, and what was not with the reason.
+/// Enables the events. Returns the names of those enabled, and of those that failed with the reason.
 async fn enable<S: DatabaseSession>(
     session: &mut S,
     due: &[&ScheduledEvent],
@@ -94,7 +96,7 @@ async fn enable<S: DatabaseSession>(
     for event in due {
         match session.enable_event(event).await {
             Ok(()) => enabled.push(event.full_name()),
-            Err(DatabaseError::Refused { code, detail, .. }) if !PASSING.contains(&code) => {
+            Err(DatabaseError::Refused { code, detail, .. }) if !TRANSIENT_ERRORS.contains(&code) => {
                 disabled.push(format!("{}: {detail}", event.full_name()));
             }
             Err(error) => return Err(error),
@@ -110,10 +112,14 @@ async fn write<D: Database, S: GroupStore, C: Clock>(
 ) -> Result<(), Blocked> {
     let before = group.status.event_schedule.as_deref();
     let news = !next.disabled.is_empty() && before.map(|before| &before.disabled) != Some(&next.disabled);
-    let message = format!("events do not fire at \"{}\": {}", next.site, next.disabled.join("; "));
+    let message = format!(
+        "scheduled events are not running on \"{}\": {}",
+        next.site,
+        next.disabled.join("; ")
+    );
     store(ctx, group, next).await?;
     if news {
-        tracing::warn!(group = %group.key, detail = message, "events are not fired");
+        tracing::warn!(group = %group.key, detail = message, "scheduled events are not running");
         ctx.store.emit(group, EventReason::EventsDisabled, &message).await;
     }
     Ok(())
@@ -130,7 +136,7 @@ async fn store<D: Database, S: GroupStore, C: Clock>(
     Ok(())
 }
 
-/// What a site lists, when it answers.
+/// A site's scheduled events, if it responds.
 async fn events_of<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,

@@ -1,4 +1,5 @@
-//! A fence under way: asked for until it is read back, with sharper means as its limit comes nearer.
+//! A fence in progress. The request is repeated until a probe confirms the fence, and escalates as the limit
+//! approaches.
 
 use std::time::Duration;
 
@@ -6,19 +7,19 @@ use bloodraven_types::MonotonicTime;
 
 use super::messages::{Action, FenceCause};
 
-/// How long `super_read_only=ON` may take before applications are shut out, where the limit leaves that much.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// Between two requests to fence.
-const AGAIN: Duration = Duration::from_millis(500);
-/// Between two attempts to kill.
-const KILL_AGAIN: Duration = Duration::from_secs(2);
+/// How long `super_read_only=ON` may take before `offline_mode` is enabled, if the limit leaves that much time.
+const OFFLINE_MODE_DELAY: Duration = Duration::from_secs(1);
+/// The interval between fence requests.
+const FENCE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval between attempts to kill mysqld.
+const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A fence that has not been read back yet.
+/// A fence that no probe has confirmed yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fencing {
-    /// Why.
+    /// The reason for the fence.
     pub cause: FenceCause,
-    /// Since when.
+    /// When fencing started.
     pub since: MonotonicTime,
     next: MonotonicTime,
     offline_at: Option<MonotonicTime>,
@@ -26,21 +27,25 @@ pub struct Fencing {
 }
 
 impl Fencing {
-    /// Begins now; whatever is left of the writes' permission ends at `limit`.
+    /// Starts fencing. The server's permission to accept writes expires at `limit`.
     pub(super) fn begin(now: MonotonicTime, cause: FenceCause, limit: MonotonicTime) -> Self {
         let left = limit.since(now);
-        let kill_after = if left > Duration::ZERO { left } else { PATIENCE * 2 };
+        let kill_after = if left > Duration::ZERO {
+            left
+        } else {
+            OFFLINE_MODE_DELAY * 2
+        };
         Self {
             cause,
             since: now,
             next: now,
-            // Where little is left, the guard needs most of it.
-            offline_at: Some(now.after(PATIENCE.min(kill_after / 4))),
+            // When little time remains, the guard needs most of it.
+            offline_at: Some(now.after(OFFLINE_MODE_DELAY.min(kill_after / 4))),
             kill_at: now.after(kill_after),
         }
     }
 
-    /// What is due now.
+    /// Appends the actions that are due at `now`.
     pub(super) fn steps(&mut self, now: MonotonicTime, may_kill: bool, actions: &mut Vec<Action>) {
         if self.offline_at.is_some_and(|at| now >= at) {
             self.offline_at = None;
@@ -48,11 +53,11 @@ impl Fencing {
             actions.push(Action::CloseToApplications);
         }
         if now >= self.next {
-            self.next = now.after(AGAIN);
+            self.next = now.after(FENCE_RETRY_INTERVAL);
             actions.push(Action::Fence(self.cause.clone()));
         }
         if may_kill && now >= self.kill_at {
-            self.kill_at = now.after(KILL_AGAIN);
+            self.kill_at = now.after(KILL_RETRY_INTERVAL);
             actions.push(Action::Kill);
         }
     }

@@ -1,4 +1,4 @@
-//! The holder's dealings with the lease: renewing, reading, giving back, and the peers' promises.
+//! The holder's lease operations: renew, read, release, and ask peers for promises.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,18 +9,19 @@ use super::messages::{Action, FenceCause, PeerAnswer};
 use super::{Holder, Known, ServerState};
 use crate::lease::change;
 
-/// Between a request that brought no news and the next one.
-const RETRY: Duration = Duration::from_millis(500);
-/// A server that was given the lease and was never seen open may be opened so much later: longer than any statement of a promoter lasts.
-const MAY_STILL_OPEN: Duration = Duration::from_secs(10);
+/// The delay before a failed request is retried.
+const REQUEST_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// How long after a grant a server that was never seen writable may still be made writable. This exceeds the duration
+/// of any promoter statement.
+const UNUSED_GRANT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Holder {
     pub(super) fn read(&mut self, now: MonotonicTime, lease: Option<WriteLease>) {
-        self.request_under_way = false;
+        self.request_in_flight = false;
         self.no_news_since = None;
         self.next_request = now.after(self.settings.renew_every);
         match lease {
-            Some(lease) => self.learn(now, lease),
+            Some(lease) => self.record_lease(now, lease),
             None => self.known = Known::Missing,
         }
         let ServerState::Writable { proof, limit, .. } = &self.standing else {
@@ -32,7 +33,7 @@ impl Holder {
             Known::Missing if !self.settings.is_candidate => self.begin_fence(now, FenceCause::NoCandidate, limit),
             Known::Missing => self.next_request = now,
             Known::Lease(lease) if self.is_mine(lease) => {
-                // Granted anew, or our own write whose answer was lost.
+                // This is a new grant, or our own write whose response was lost.
                 if proof.is_none() && !self.assumed_open {
                     self.wrote_in = self.wrote_in.max(Some(lease.epoch));
                 }
@@ -53,8 +54,8 @@ impl Holder {
         }
     }
 
-    pub(super) fn written(&mut self, now: MonotonicTime, sent: MonotonicTime, lease: WriteLease) {
-        self.request_under_way = false;
+    pub(super) fn handle_written(&mut self, now: MonotonicTime, sent: MonotonicTime, lease: WriteLease) {
+        self.request_in_flight = false;
         self.no_news_since = None;
         self.next_request = sent.after(self.settings.renew_every);
         let held = self.is_mine(&lease);
@@ -62,7 +63,7 @@ impl Holder {
         if let Some(peers) = lease.peers.as_ref().filter(|_| held) {
             self.recorded.clone_from(peers);
         }
-        self.learn(now, lease);
+        self.record_lease(now, lease);
         if let ServerState::Writable {
             proof, deadline, limit, ..
         } = &mut self.standing
@@ -77,8 +78,8 @@ impl Holder {
         }
     }
 
-    pub(super) fn conflict(&mut self, now: MonotonicTime) {
-        self.request_under_way = false;
+    pub(super) fn handle_conflict(&mut self, now: MonotonicTime) {
+        self.request_in_flight = false;
         self.next_request = now;
         self.known = match std::mem::replace(&mut self.known, Known::Unread) {
             Known::Lease(lease) | Known::Outdated(lease) => Known::Outdated(lease),
@@ -86,16 +87,17 @@ impl Holder {
         };
     }
 
-    pub(super) fn no_news(&mut self, now: MonotonicTime) {
-        self.request_under_way = false;
+    pub(super) fn handle_request_failure(&mut self, now: MonotonicTime) {
+        self.request_in_flight = false;
         self.no_news_since.get_or_insert(now);
-        self.quiet_until = now.after(RETRY.min(self.settings.renew_every));
+        self.quiet_until = now.after(REQUEST_RETRY_DELAY.min(self.settings.renew_every));
         self.next_request = self.quiet_until;
     }
 
-    /// Only a promise of every peer counts, for the epoch that a renewal of ours has proven (X-LEASE-02). One that the lease names and that
-    /// is no peer any more cannot be asked, and may have consented to a newer holder.
-    pub(super) fn promised(
+    /// Extends the deadline only if every peer promised, for the epoch that our own renewal has proven (X-LEASE-02). A
+    /// site that the lease names but that is no longer a peer cannot be asked, and may have consented to a newer
+    /// holder.
+    pub(super) fn handle_promises(
         &mut self,
         now: MonotonicTime,
         sent: MonotonicTime,
@@ -103,10 +105,11 @@ impl Holder {
         duration: LeaseDuration,
         answers: &BTreeMap<SiteName, PeerAnswer>,
     ) {
-        self.round_under_way = false;
+        self.round_in_flight = false;
         self.next_round = sent.after(self.settings.renew_every).max(now);
-        // The consent of a candidate that the lease does not name ends no promise of a peer. So a lease that names none is not held by promises:
-        // its peers came after its last renewal, and others may have come and gone since.
+        // Consent from a candidate that the lease does not name stops no peer from promising. Promises therefore cannot
+        // extend a lease that names no peers: the current peers were added after its last renewal, and others may have
+        // been added and removed since.
         let names_peers = self
             .lease()
             .and_then(|lease| lease.peers.as_ref())
@@ -124,7 +127,8 @@ impl Holder {
             && names_peers
             && self.settings.failsafe
             && *proof == Some(epoch)
-            // One that comes after the deadline finds the fence begun, or this process just awake.
+            // A promise after the deadline is too late: fencing has started, or this process has just resumed from a
+            // pause.
             && now < *deadline
         {
             *deadline = (*deadline).max(sent.after(duration.for_holder()));
@@ -132,8 +136,8 @@ impl Holder {
         }
     }
 
-    /// While the server takes writes and there is no news of the lease, the peers are asked.
-    pub(super) fn hold(&mut self, now: MonotonicTime, actions: &mut Vec<Action>) {
+    /// Asks the peers for promises while the server is writable and lease requests fail.
+    pub(super) fn request_promises(&mut self, now: MonotonicTime, actions: &mut Vec<Action>) {
         let ServerState::Writable { proof: Some(epoch), .. } = self.standing else {
             return;
         };
@@ -141,29 +145,29 @@ impl Holder {
             && !self.settings.peers.is_empty()
             && self.no_news_since.is_some()
             && !self.is_given_up(now);
-        if wanted && !self.round_under_way && now >= self.next_round {
-            self.round_under_way = true;
+        if wanted && !self.round_in_flight && now >= self.next_round {
+            self.round_in_flight = true;
             actions.push(Action::AskPeers {
                 epoch,
-                duration: self.shortest(),
+                duration: self.shortest_duration(),
             });
         }
     }
 
-    /// The next request to the lease's store, when one is due.
+    /// Sends the next request to the lease store, if one is due.
     pub(super) fn request(&mut self, now: MonotonicTime, actions: &mut Vec<Action>) {
-        if self.request_under_way {
+        if self.request_in_flight {
             return;
         }
         if let Some(release) = self.release(now) {
-            self.request_under_way = true;
+            self.request_in_flight = true;
             actions.push(release);
             return;
         }
         if now < self.next_request {
             return;
         }
-        self.request_under_way = true;
+        self.request_in_flight = true;
         let action = match (&self.standing, &self.known) {
             (ServerState::Writable { .. }, _) if self.is_given_up(now) => Action::Read,
             (ServerState::Writable { .. }, Known::Lease(lease)) if self.is_mine(lease) => {
@@ -187,19 +191,20 @@ impl Holder {
         actions.push(action);
     }
 
-    /// Whether the server has answered nothing for one whole lease. No more time is asked for it then: a failover within the cooldown waits
-    /// for the end of the lease. Where no other site could take over, there is none to make room for.
+    /// Whether the server has been unresponsive for a whole lease duration. The holder then stops extending the lease,
+    /// because a failover within the cooldown waits for the lease to expire. This does not apply if no other site could
+    /// take over.
     pub(super) fn is_given_up(&self, now: MonotonicTime) -> bool {
         let silent = self.silent_since.map(|since| now.since(since));
-        !self.settings.peers.is_empty() && silent.is_some_and(|silent| silent >= self.shortest().get())
+        !self.settings.peers.is_empty() && silent.is_some_and(|silent| silent >= self.shortest_duration().get())
     }
 
-    /// A renewal that shortens the duration binds from its sending: it may be accepted and its answer be lost, and then the topology
-    /// manager waits for the shorter one.
+    /// Builds a renewal. A shorter duration is binding as soon as it is sent: the write may be accepted and its
+    /// response lost, and the topology manager then waits only for the shorter duration.
     fn renewal(&mut self, now: MonotonicTime, over: WriteLease) -> Action {
         let duration = self.settings.duration;
-        // It may be accepted and its answer be lost: from its sending on the topology manager may count on these peers as the only ones
-        // that are asked.
+        // The write may be accepted and its response lost. Once it is sent, the topology manager may assume that only
+        // these peers are asked for promises.
         self.recorded.extend(self.settings.peers.iter().cloned());
         if duration < over.duration
             && let ServerState::Writable { deadline, limit, .. } = &mut self.standing
@@ -208,7 +213,7 @@ impl Holder {
             *limit = (*limit).min(now.after(duration.get()));
         }
         let mut content = change::renewed(&over, duration, &self.settings.peers);
-        // An API server that was restored from a backup names an epoch of before. No peer makes a promise for it any more.
+        // An API server that was restored from a backup has an old epoch, for which no peer makes promises any more.
         content.epoch = content.epoch.max(self.wrote_in.unwrap_or_default());
         Action::Write {
             content,
@@ -221,7 +226,8 @@ impl Holder {
         Some(self.own(None, content))
     }
 
-    /// A write that makes this server the holder names the peers as a renewal does: once it is accepted they may be asked for promises.
+    /// Builds a write that makes this server the holder. Like a renewal, it names the peers, which may be asked for
+    /// promises once the write is accepted.
     fn own(&mut self, over: Option<WriteLease>, content: LeaseContent) -> Action {
         self.recorded.extend(self.settings.peers.iter().cloned());
         let content = LeaseContent {
@@ -231,7 +237,8 @@ impl Holder {
         Action::Write { over, content }
     }
 
-    /// A server that reads read-only or is gone gives the lease back, unless it may still be about to be opened under it.
+    /// Releases the lease of a server that is read-only or has exited, unless a promoter may still make the server
+    /// writable under that lease.
     fn release(&self, now: MonotonicTime) -> Option<Action> {
         let seen = match self.standing {
             ServerState::ReadOnly { seen } | ServerState::Gone { seen } => seen,
@@ -246,7 +253,9 @@ impl Holder {
         let over = match lease.state {
             LeaseState::Released => false,
             LeaseState::Revoked => true,
-            LeaseState::Held => self.wrote_in == Some(lease.epoch) || seen >= self.epoch_since.after(MAY_STILL_OPEN),
+            LeaseState::Held => {
+                self.wrote_in == Some(lease.epoch) || seen >= self.epoch_since.after(UNUSED_GRANT_TIMEOUT)
+            }
         };
         over.then(|| Action::Write {
             over: Some(lease.clone()),
@@ -254,7 +263,7 @@ impl Holder {
         })
     }
 
-    /// Whether the lease was given to this server in an epoch in which it was not seen open yet.
+    /// Whether the lease was granted to this server in an epoch in which it has not been seen writable yet.
     pub(super) fn may_have_been_opened(&self) -> bool {
         match &self.known {
             Known::Lease(lease) | Known::Outdated(lease) => self.is_mine(lease) && self.wrote_in != Some(lease.epoch),
@@ -262,10 +271,13 @@ impl Holder {
         }
     }
 
-    /// An administrator opens the server that a failover has left fenced: no other server has been given the lease since this one gave it
-    /// back, and a promoter that gives it to another one now finds another version than the one that proved that no server takes writes.
-    /// Not where commits are to wait for acknowledgements: those of a server that was opened by hand may not wait, and an emergency would
-    /// take it for stopped once its ackers are.
+    /// Whether the holder may reacquire its released lease, as when an administrator unfences a server that a failover
+    /// left fenced.
+    ///
+    /// This is safe because no other server has been granted the lease since the release, and a promoter that tries to
+    /// grant it now finds a different version from the one that proved that no server accepts writes. It is unsafe
+    /// under semi-sync: a server that was unfenced manually may not wait for acknowledgements, yet an emergency
+    /// failover would consider it stopped once its ackers are stopped.
     fn may_take_back(&self, lease: &WriteLease) -> bool {
         let was_mine = self.me().is_some_and(|me| me == lease.holder);
         self.settings.is_candidate && !self.settings.semi_sync && lease.state == LeaseState::Released && was_mine
@@ -281,8 +293,8 @@ impl Holder {
         self.me().is_some_and(|me| lease.is_held_by(&me))
     }
 
-    fn learn(&mut self, now: MonotonicTime, lease: WriteLease) {
-        self.before_grant = lease.peers.is_none().then(|| self.shortest());
+    fn record_lease(&mut self, now: MonotonicTime, lease: WriteLease) {
+        self.before_grant = lease.peers.is_none().then(|| self.shortest_duration());
         if self.lease().is_none_or(|known| known.epoch != lease.epoch) {
             self.epoch_since = now;
         }

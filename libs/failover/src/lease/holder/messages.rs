@@ -1,4 +1,4 @@
-//! What the holder's decisions are told, and what they ask of the sidecar's loop.
+//! The inputs of the holder, and the actions that it requests from the sidecar's loop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,14 +8,14 @@ use bloodraven_types::{
     WriteLease,
 };
 
-/// What the spec says.
+/// The holder's settings, taken from the spec.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HolderSettings {
     /// The sidecar's site.
     pub site: SiteName,
     /// Whether the site may be primary at all.
     pub is_candidate: bool,
-    /// For how long a renewal is to hold.
+    /// How long a renewal is valid.
     pub duration: LeaseDuration,
     /// How often to renew, and to ask the peers.
     pub renew_every: Duration,
@@ -23,129 +23,130 @@ pub struct HolderSettings {
     pub semi_sync: bool,
     /// Whether promises of the peers may replace a renewal.
     pub failsafe: bool,
-    /// Every other PrimaryCandidate.
+    /// Every other `PrimaryCandidate`.
     pub peers: BTreeSet<SiteName>,
     /// Whether mysqld may be killed.
     pub may_kill: bool,
 }
 
-/// What has happened.
+/// An input to the holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// Nothing but time.
+    /// Time has passed.
     Tick,
     /// The spec changed.
     Settings(HolderSettings),
-    /// The server answered a look that was sent at `sent`.
+    /// The server responded to a probe.
     Looked {
-        /// When it was sent.
+        /// When the probe was sent.
         sent: MonotonicTime,
-        /// Which server answered.
+        /// The server that responded.
         server_uuid: ServerUuid,
-        /// Whether it reads `read_only=OFF` or `super_read_only=OFF`.
+        /// Whether the server reports `read_only=OFF` or `super_read_only=OFF`.
         writable: bool,
     },
-    /// A look that was sent at `sent` had no answer: the server hangs, or is too busy.
+    /// A probe got no response: the server is hung or overloaded.
     Silent {
-        /// When it was sent.
+        /// When the probe was sent.
         sent: MonotonicTime,
     },
-    /// A look that was sent at `sent` was refused with an error of the server's: it runs, and whether it takes writes is not known.
+    /// The server rejected a probe with an error. It is running, and may or may not accept writes.
     Refused {
-        /// When it was sent.
+        /// When the probe was sent.
         sent: MonotonicTime,
     },
-    /// The server is gone: its pinned session has ended, and the socket refuses. A server that hangs is not gone.
+    /// The server has exited: its pinned session is closed and the socket refuses connections. A hung server does not
+    /// count.
     Gone {
-        /// When the attempt that was refused was made.
+        /// When the refused connection was attempted.
         sent: MonotonicTime,
     },
-    /// The lease as it is, or that there is none.
+    /// The current lease, or `None` if it does not exist.
     Read(Option<WriteLease>),
-    /// A write that was sent at `sent` was accepted.
+    /// A write of the lease was accepted.
     Written {
-        /// When it was sent.
+        /// When the write was sent.
         sent: MonotonicTime,
-        /// What it made.
+        /// The resulting lease.
         lease: WriteLease,
     },
-    /// A write was refused since the lease has another version.
+    /// A write was rejected because the lease has a different version.
     Conflict,
-    /// A read or a write had no answer, or was refused for another reason: no news.
+    /// A read or write got no response, or failed for another reason. The state of the lease is unknown.
     NoNews,
-    /// Every peer that was asked at `sent` has answered or had its time.
+    /// Every peer that was asked for a promise has responded or timed out.
     Promised {
         /// When the requests were sent.
         sent: MonotonicTime,
-        /// The epoch that they were asked for.
+        /// The requested epoch.
         epoch: LeaseEpoch,
-        /// The duration that they were asked for.
+        /// The requested duration.
         duration: LeaseDuration,
-        /// Who promised.
+        /// The response of each peer.
         answers: BTreeMap<SiteName, PeerAnswer>,
     },
 }
 
-/// What a peer answered.
+/// A peer's response to a request for a promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerAnswer {
-    /// It promised.
+    /// The peer promised.
     Promised,
-    /// It did not, or did not answer.
+    /// The peer refused or did not respond.
     Silent,
 }
 
-/// What is to be done now.
+/// An action for the sidecar to perform now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Read the lease, from storage.
+    /// Read the lease from storage.
     Read,
-    /// Write over just that version; without one the lease is made.
+    /// Write the lease, conditional on its version.
     Write {
-        /// The version.
+        /// The version to overwrite, or `None` to create the lease.
         over: Option<WriteLease>,
-        /// What to make of it.
+        /// The new content.
         content: LeaseContent,
     },
-    /// Ask every peer, at once.
+    /// Ask all peers for a promise concurrently.
     AskPeers {
-        /// For this epoch.
+        /// The epoch of the promise.
         epoch: LeaseEpoch,
-        /// For this long.
+        /// The duration of the promise.
         duration: LeaseDuration,
     },
-    /// `super_read_only=ON` under `lock_wait_timeout=1`, then a look.
+    /// Set `super_read_only=ON` with `lock_wait_timeout=1`, then probe the server.
     Fence(FenceCause),
-    /// `offline_mode=ON`: every session that is not privileged ends.
+    /// Set `offline_mode=ON`, which disconnects all unprivileged sessions.
     CloseToApplications,
-    /// The server reads read-only: lift an `offline_mode` that was set for the fence.
+    /// The fence is confirmed. Disable `offline_mode` if it was enabled for the fence.
     FenceProven,
-    /// SIGKILL to mysqld.
+    /// Send `SIGKILL` to mysqld.
     Kill,
 }
 
 /// Why the server is fenced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FenceCause {
-    /// Neither a renewal nor the peers' promises reach so far.
+    /// The deadline passed without a renewal or promises from all peers.
     DeadlinePassed,
-    /// The lease names another holder, or none any more.
+    /// The lease belongs to another holder, or is no longer held.
     NotOurs {
-        /// What it says.
+        /// The state of the lease.
         state: LeaseState,
-        /// Whom it names.
+        /// The holder that the lease names.
         holder: HolderIdentity,
-        /// In which epoch.
+        /// The epoch of the lease.
         epoch: LeaseEpoch,
     },
-    /// The site is no PrimaryCandidate.
+    /// The site is not a `PrimaryCandidate`.
     NoCandidate,
 }
 
-/// How long the guard's session may be idle before the server ends it, and mysqld's own event fences.
+/// How long the guard's session may be idle before the server closes it and the guard event fences the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GuardTimeout {
-    /// Set `wait_timeout` to this many seconds, hold the lock, and be heard of before.
+    /// Set `wait_timeout` to this many seconds, hold the lock, and ping before the timeout.
     Seconds(u32),
     /// Leave the session as it is: neither ping it nor take the lock.
     Nothing,

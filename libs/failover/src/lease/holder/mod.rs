@@ -1,19 +1,21 @@
-//! The decisions of the holder of a write lease: when to renew, when to ask the peers, when to fence, when to give the
-//! lease back. It never unfences.
+//! The state machine of a write lease holder. It decides when to renew, ask the peers, fence and release, and it never
+//! unfences.
 //!
 //! ```text
-//! Unseen ─► ReadOnly ◄─────────────── read back ──────────────┐
+//! Unseen ─► ReadOnly ◄─────────────── confirmed ──────────────┐
 //!    │         │ seen writable                                │
-//!    └─────► Writable ── deadline, or the lease is another's ─► Fencing ─► offline_mode ─► SIGKILL
+//!    └─────► Writable ── deadline passed, or lease is lost ───► Fencing ─► offline_mode ─► SIGKILL
 //!              ▲  │ renewal accepted, or every peer promised
-//!              └──┘ deadline = moment of the *sending* + duration − margin
+//!              └──┘ deadline = time of *sending* + duration − margin
 //! ```
 //!
-//! A server that answers no look for one whole lease gets no more time: no client can write there, and another site may open. It is fenced like one
-//! whose lease cannot be renewed. A pause of up to one lease, and most of a second one, costs no more than itself.
+//! If a server responds to no probe for a whole lease duration, its lease is no longer extended: no client can write
+//! there, and another site may take over. The server is fenced as if renewal had failed. A server that pauses for one
+//! lease duration, plus most of a second one, causes no outage beyond the pause.
 //!
-//! The sidecar's loop carries out each [`Action`], reports what became of it as an [`Input`], and calls at least every
-//! [`LOOK_EVERY`]. A request to the lease's store is answered, or reported as failed, within a second, or a few on a slow API server.
+//! The sidecar's loop performs each [`Action`], reports the result as an [`Input`], and calls the holder at least every
+//! [`SERVER_PROBE_INTERVAL`]. A request to the lease store completes or is reported as failed within a second, or a few
+//! seconds on a slow API server.
 
 mod fencing;
 mod lease;
@@ -28,53 +30,54 @@ use super::change::OPEN_WITHIN;
 
 pub use messages::{Action, FenceCause, GuardTimeout, HolderSettings, Input, PeerAnswer};
 
-/// How often the server is looked at, and the guard's session is pinged where that is due.
-pub const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// How often the server is probed and, if due, the guard's session is pinged.
+pub const SERVER_PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long the guard may take to fence once it has to.
-const GUARD_TAKES: Duration = Duration::from_secs(1);
+/// The longest time that the guard needs to fence the server.
+const GUARD_FENCE_LATENCY: Duration = Duration::from_secs(1);
 
-/// What the sidecar knows of its server.
+/// The state of the server, as the sidecar knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerState {
-    /// It has not answered yet.
+    /// The server has not responded yet.
     Unseen,
-    /// It is fenced.
+    /// The server is fenced.
     ReadOnly {
-        /// When the look was sent.
+        /// When the probe was sent.
         seen: MonotonicTime,
     },
-    /// It has ended. mysqld boots read-only.
+    /// The server has exited. mysqld starts read-only.
     Gone {
-        /// When that was seen.
+        /// When the exit was observed.
         seen: MonotonicTime,
     },
-    /// It takes writes.
+    /// The server accepts writes.
     Writable {
-        /// The epoch of the renewal of this process that was accepted; none yet.
+        /// The epoch of this process's accepted renewal, or `None` before the first one.
         proof: Option<LeaseEpoch>,
-        /// When it is fenced unless something proves more.
+        /// When fencing starts, unless a renewal or promises extend the deadline.
         deadline: MonotonicTime,
-        /// When the fence must be there.
+        /// When the fence must be in effect.
         limit: MonotonicTime,
-        /// Whether this process saw it open: else a predecessor's guard session protects it until a renewal is accepted.
+        /// Whether this process saw the server become writable. If not, the previous process's guard session protects
+        /// the server until a renewal is accepted.
         saw_it_open: bool,
     },
-    /// It takes writes and must not.
+    /// The server accepts writes and is being fenced.
     Fencing(fencing::Fencing),
 }
 
-/// What is known of the lease.
+/// The holder's knowledge of the lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Known {
     Unread,
     Missing,
     Lease(WriteLease),
-    /// A write was refused: there is a newer version.
+    /// A write was rejected because a newer version exists.
     Outdated(WriteLease),
 }
 
-/// The decisions of a holder, with what they rest on.
+/// The state machine of a lease holder.
 #[derive(Clone, Debug)]
 pub struct Holder {
     settings: HolderSettings,
@@ -83,31 +86,31 @@ pub struct Holder {
     known: Known,
     /// When the lease's epoch was first seen.
     epoch_since: MonotonicTime,
-    /// When the last look was sent, if it had no answer.
+    /// When the last probe was sent, if it failed.
     unanswered: Option<MonotonicTime>,
-    /// When the first of the looks was sent that have had no answer in a row.
+    /// When the first of the consecutive unanswered probes was sent.
     silent_since: Option<MonotonicTime>,
-    /// The server takes writes for all that is known, and was not seen to.
+    /// The server must be assumed writable, although no probe has shown that.
     assumed_open: bool,
     /// The newest epoch under which the server was seen writable.
     wrote_in: Option<LeaseEpoch>,
-    request_under_way: bool,
+    request_in_flight: bool,
     next_request: MonotonicTime,
-    /// Not before: the last request brought no news.
+    /// The last request failed, so no release is sent before this time.
     quiet_until: MonotonicTime,
-    /// Since when there is no news of the lease.
+    /// Since when lease requests have been failing.
     no_news_since: Option<MonotonicTime>,
-    round_under_way: bool,
+    round_in_flight: bool,
     next_round: MonotonicTime,
-    /// The peers that the lease may name: those of every renewal since the last one whose answer came.
+    /// The peers that the lease may name: those of every renewal since the last confirmed one.
     recorded: BTreeSet<SiteName>,
-    /// While the lease is a grant that no renewal has followed: the duration that was known before it. The grant may have been extended for a
-    /// late opening, and that time is not the holder's to use.
+    /// The duration known before a grant, until a renewal follows that grant. The grant may have been extended to allow
+    /// a late promotion, and the holder must not use the extra time.
     before_grant: Option<LeaseDuration>,
 }
 
 impl Holder {
-    /// A sidecar that has just started.
+    /// Creates the holder of a sidecar that has just started.
     pub fn new(settings: HolderSettings, now: MonotonicTime) -> Self {
         Self {
             settings,
@@ -119,18 +122,18 @@ impl Holder {
             silent_since: None,
             assumed_open: false,
             wrote_in: None,
-            request_under_way: false,
+            request_in_flight: false,
             next_request: now,
             quiet_until: now,
             no_news_since: None,
-            round_under_way: false,
+            round_in_flight: false,
             next_round: now,
             recorded: BTreeSet::new(),
             before_grant: None,
         }
     }
 
-    /// Takes in what happened and says what is due.
+    /// Handles an input and returns the actions that are due.
     pub fn handle(&mut self, now: MonotonicTime, input: Input) -> Vec<Action> {
         let mut actions = Vec::new();
         match input {
@@ -140,37 +143,37 @@ impl Holder {
                 sent,
                 server_uuid,
                 writable,
-            } => self.looked(now, sent, server_uuid, writable, &mut actions),
+            } => self.handle_probe(now, sent, server_uuid, writable, &mut actions),
             Input::Silent { sent } => {
                 self.unanswered = Some(sent);
                 self.silent_since.get_or_insert(sent);
             }
             Input::Refused { sent } => {
                 self.unanswered = Some(sent);
-                self.runs(now);
+                self.mark_responsive(now);
             }
-            Input::Gone { sent } => self.gone(sent, &mut actions),
+            Input::Gone { sent } => self.handle_exit(sent, &mut actions),
             Input::Read(lease) => self.read(now, lease),
-            Input::Written { sent, lease } => self.written(now, sent, lease),
-            Input::Conflict => self.conflict(now),
-            Input::NoNews => self.no_news(now),
+            Input::Written { sent, lease } => self.handle_written(now, sent, lease),
+            Input::Conflict => self.handle_conflict(now),
+            Input::NoNews => self.handle_request_failure(now),
             Input::Promised {
                 sent,
                 epoch,
                 duration,
                 answers,
-            } => self.promised(now, sent, epoch, duration, &answers),
+            } => self.handle_promises(now, sent, epoch, duration, &answers),
         }
-        self.due(now, &mut actions);
+        self.run_due_actions(now, &mut actions);
         actions
     }
 
-    /// What is known of the server.
+    /// The known state of the server.
     pub const fn standing(&self) -> &ServerState {
         &self.standing
     }
 
-    /// The lease as it was read or written last.
+    /// The lease as last read or written.
     pub const fn lease(&self) -> Option<&WriteLease> {
         match &self.known {
             Known::Unread | Known::Missing => None,
@@ -178,24 +181,26 @@ impl Holder {
         }
     }
 
-    /// The epoch in which this process has proven that its server may take writes: no promise is made for an older one.
+    /// The epoch in which this process has proven that its server may accept writes. No promise is made for an older
+    /// epoch.
     pub const fn epoch_held(&self) -> Option<LeaseEpoch> {
         self.wrote_in
     }
 
-    /// Since when there is no news of the lease.
+    /// Since when lease requests have been failing.
     pub const fn no_news_since(&self) -> Option<MonotonicTime> {
         self.no_news_since
     }
 
-    /// The server beside the sidecar.
+    /// The identity of the local server, once it has responded.
     pub fn me(&self) -> Option<HolderIdentity> {
         self.server_uuid
             .map(|server_uuid| HolderIdentity::new(self.settings.site.clone(), server_uuid))
     }
 
-    /// Until when the guard leaves the server alone, though no sidecar holds its lock: a sidecar that ends is started again and renews
-    /// before (X-LEASE-06). A process that found its server open has nothing to say before a renewal of its own was accepted.
+    /// The time until which the guard must not fence, even if no sidecar holds its lock. This lets a sidecar that exits
+    /// restart and renew in time (X-LEASE-06). A process that found its server already writable returns `None` until
+    /// its own renewal is accepted.
     pub fn guard_waits_until(&self) -> Option<MonotonicTime> {
         match &self.standing {
             ServerState::Writable {
@@ -203,7 +208,7 @@ impl Holder {
                 limit,
                 saw_it_open,
                 deadline: _,
-            } if proof.is_some() || *saw_it_open => Some(limit.before(GUARD_TAKES)),
+            } if proof.is_some() || *saw_it_open => Some(limit.before(GUARD_FENCE_LATENCY)),
             ServerState::Unseen
             | ServerState::ReadOnly { .. }
             | ServerState::Gone { .. }
@@ -212,14 +217,15 @@ impl Holder {
         }
     }
 
-    /// How long the guard's session may be idle: it never outlives what allows the writes, the event's second included.
+    /// How long the guard's session may be idle. The timeout, plus the second that the guard event needs, never exceeds
+    /// the permission to accept writes.
     pub fn guard_timeout(&self, now: MonotonicTime) -> GuardTimeout {
-        // A promoter may open the server right after this, within its second of sending the grant.
+        // A promoter may make the server writable right after this, up to a second after it sent the grant.
         let idle = self
-            .shortest()
+            .shortest_duration()
             .for_waiter()
             .saturating_sub(OPEN_WITHIN)
-            .saturating_sub(GUARD_TAKES);
+            .saturating_sub(GUARD_FENCE_LATENCY);
         let whole = |span: Duration| match u32::try_from(span.as_secs()).unwrap_or(u32::MAX) {
             0 => GuardTimeout::Nothing,
             seconds => GuardTimeout::Seconds(seconds),
@@ -231,13 +237,16 @@ impl Holder {
                 limit,
                 saw_it_open,
                 deadline: _,
-            } if proof.is_some() || *saw_it_open => whole(limit.since(now).saturating_sub(GUARD_TAKES).min(idle)),
+            } if proof.is_some() || *saw_it_open => {
+                whole(limit.since(now).saturating_sub(GUARD_FENCE_LATENCY).min(idle))
+            }
             ServerState::Unseen | ServerState::Writable { .. } | ServerState::Fencing(_) => GuardTimeout::Nothing,
         }
     }
 
-    /// What a grant that cannot be read holds for at least: only a holder shortens the duration.
-    fn shortest(&self) -> LeaseDuration {
+    /// The minimum duration of a grant that cannot be read. This bound holds because only a holder shortens the
+    /// duration.
+    fn shortest_duration(&self) -> LeaseDuration {
         let recorded = self.lease().map(|lease| lease.duration);
         recorded
             .into_iter()
@@ -245,7 +254,7 @@ impl Holder {
             .fold(self.settings.duration, LeaseDuration::min)
     }
 
-    fn looked(
+    fn handle_probe(
         &mut self,
         now: MonotonicTime,
         sent: MonotonicTime,
@@ -255,7 +264,7 @@ impl Holder {
     ) {
         self.server_uuid = Some(server_uuid);
         self.unanswered = None;
-        self.runs(now);
+        self.mark_responsive(now);
         self.assumed_open = false;
         if !writable {
             if matches!(self.standing, ServerState::Fencing(_)) {
@@ -266,32 +275,33 @@ impl Holder {
         }
         let (opened_after, saw_it_open) = match &self.standing {
             ServerState::Unseen => (sent, false),
-            // The grant was sent before it was opened, by a second at most.
+            // The grant was sent at most a second before the server became writable.
             ServerState::ReadOnly { seen } | ServerState::Gone { seen } => (seen.before(OPEN_WITHIN), true),
             ServerState::Writable { .. } | ServerState::Fencing(_) => return,
         };
-        let duration = self.shortest();
+        let duration = self.shortest_duration();
         self.standing = ServerState::Writable {
             proof: None,
             deadline: opened_after.after(duration.for_holder()),
             limit: opened_after.after(duration.get()),
             saw_it_open,
         };
-        // What was read before the server was opened says nothing of who opened it.
+        // A lease that was read before the server became writable does not show who made it writable.
         self.next_request = now;
     }
 
-    /// It answers again. Its lease may be about to end, so it is renewed at once.
-    fn runs(&mut self, now: MonotonicTime) {
+    /// Records that the server responds. After a long silence the lease may be about to expire, so it is renewed
+    /// immediately.
+    fn mark_responsive(&mut self, now: MonotonicTime) {
         if self.is_given_up(now) {
             self.next_request = now;
         }
         self.silent_since = None;
     }
 
-    /// A server that hangs may have been opened since it was last seen, when it was given the lease since: it is held to what it
-    /// would be allowed then, or it would take writes once it goes on.
-    fn assume(&mut self) {
+    /// Treats a hung server as writable if it was granted the lease since it was last seen, because a promoter may have
+    /// unfenced it. Without the resulting deadline, the server could accept writes when it resumes.
+    fn assume_writable_if_granted(&mut self) {
         let (ServerState::ReadOnly { seen }, Some(sent)) = (&self.standing, self.unanswered) else {
             return;
         };
@@ -300,7 +310,7 @@ impl Holder {
             return;
         }
         let opened_after = seen.before(OPEN_WITHIN);
-        let duration = self.shortest();
+        let duration = self.shortest_duration();
         self.assumed_open = true;
         self.standing = ServerState::Writable {
             proof: None,
@@ -310,7 +320,7 @@ impl Holder {
         };
     }
 
-    fn gone(&mut self, sent: MonotonicTime, actions: &mut Vec<Action>) {
+    fn handle_exit(&mut self, sent: MonotonicTime, actions: &mut Vec<Action>) {
         self.unanswered = None;
         self.silent_since = None;
         self.assumed_open = false;
@@ -320,8 +330,8 @@ impl Holder {
         self.standing = ServerState::Gone { seen: sent };
     }
 
-    fn due(&mut self, now: MonotonicTime, actions: &mut Vec<Action>) {
-        self.assume();
+    fn run_due_actions(&mut self, now: MonotonicTime, actions: &mut Vec<Action>) {
+        self.assume_writable_if_granted();
         if let ServerState::Writable { deadline, limit, .. } = self.standing
             && now >= deadline
         {
@@ -329,7 +339,7 @@ impl Holder {
         }
         match &self.standing {
             ServerState::Fencing(_) => self.fence(now, actions),
-            ServerState::Writable { .. } => self.hold(now, actions),
+            ServerState::Writable { .. } => self.request_promises(now, actions),
             ServerState::Unseen | ServerState::ReadOnly { .. } | ServerState::Gone { .. } => {}
         }
         self.request(now, actions);

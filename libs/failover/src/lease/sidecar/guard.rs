@@ -1,61 +1,64 @@
-//! The guard inside mysqld as its sidecar deals with it: told for how long writes are allowed, and heard of when it has fenced.
+//! The sidecar's view of the guard inside mysqld. The sidecar sends the guard the deadline for writes, and detects when
+//! the guard has fenced the server.
 
 use std::time::Duration;
 
 use bloodraven_types::MonotonicTime;
 
-use super::messages::{GuardLook, Notice, ServerLook, Work};
+use super::messages::{GuardProbe, Notice, ServerProbe, Work};
 
-/// How long a server that was just opened may be without a run that watches it: the event scheduler starts one within a second.
-const MAY_BE_MISSING: Duration = Duration::from_secs(3);
+/// How long a server that just became writable may lack a running guard event. The event scheduler starts one within a
+/// second.
+const GUARD_START_GRACE_PERIOD: Duration = Duration::from_secs(3);
 
-/// What is known of the guard.
+/// The known state of the guard.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Guard {
-    telling: bool,
-    /// Until when writes are allowed, as it was told last.
-    told: Option<MonotonicTime>,
-    /// Whether it understands what it is told; nothing yet.
-    understands: Option<bool>,
+    is_sending: bool,
+    /// The last deadline for writes that was sent to the guard.
+    sent_deadline: Option<MonotonicTime>,
+    /// Whether the guard supports deadlines, or `None` if that is not known yet.
+    supports_deadline: Option<bool>,
     has_fenced: bool,
-    /// The sidecar has asked it to fence, so that its fence is no news.
+    /// Whether the sidecar asked the guard to fence. Such a fence is not reported.
     was_asked: bool,
     missing_since: Option<MonotonicTime>,
 }
 
 impl Guard {
-    /// Tells it anew when the end has moved.
-    pub(super) fn tell(&mut self, until: MonotonicTime, work: &mut Vec<Work>) {
-        if !self.telling && self.told != Some(until) {
-            self.telling = true;
-            self.told = Some(until);
+    /// Sends the deadline to the guard if it has changed.
+    pub(super) fn send_deadline(&mut self, until: MonotonicTime, work: &mut Vec<Work>) {
+        if !self.is_sending && self.sent_deadline != Some(until) {
+            self.is_sending = true;
+            self.sent_deadline = Some(until);
             work.push(Work::TellGuard(until));
         }
     }
 
-    /// Until when writes are allowed, as far as it knows.
-    pub(super) const fn told(&self) -> Option<MonotonicTime> {
-        self.told
+    /// The last deadline that was sent to the guard.
+    pub(super) const fn sent_deadline(&self) -> Option<MonotonicTime> {
+        self.sent_deadline
     }
 
-    /// What became of telling it; nothing when the server did not answer. It is told again with the next renewal.
-    pub(super) fn heard(&mut self, understood: Option<bool>, work: &mut Vec<Work>) {
-        self.telling = false;
-        if understood == Some(false) && self.understands != understood {
+    /// Records the result of sending a deadline; `None` means that the server did not respond. The next renewal sends a
+    /// deadline again.
+    pub(super) fn handle_response(&mut self, understood: Option<bool>, work: &mut Vec<Work>) {
+        self.is_sending = false;
+        if understood == Some(false) && self.supports_deadline != understood {
             work.push(Work::Say(Notice::GuardOutdated));
         }
-        self.understands = understood.or(self.understands);
+        self.supports_deadline = understood.or(self.supports_deadline);
     }
 
-    /// It may fence now, beside the sidecar.
-    pub(super) const fn asked(&mut self) {
+    /// Records that the guard was asked to fence alongside the sidecar.
+    pub(super) const fn mark_fence_requested(&mut self) {
         self.was_asked = true;
-        self.told = None;
+        self.sent_deadline = None;
     }
 
-    /// A look at the server.
-    pub(super) fn looked(&mut self, now: MonotonicTime, look: ServerLook, work: &mut Vec<Work>) {
-        let GuardLook { watches, has_fenced } = look.guard;
+    /// Records a probe of the server.
+    pub(super) fn handle_probe(&mut self, now: MonotonicTime, look: ServerProbe, work: &mut Vec<Work>) {
+        let GuardProbe { watches, has_fenced } = look.guard;
         if has_fenced && !self.has_fenced && !self.was_asked {
             work.push(Work::Say(Notice::GuardFenced));
         }
@@ -67,10 +70,11 @@ impl Guard {
         };
     }
 
-    /// What is wrong with it, as text.
+    /// Describes the guard's problem, if it has one.
     pub(super) fn problem(&self, now: MonotonicTime) -> Option<String> {
-        let since = self.missing_since.filter(|_| self.understands == Some(true))?;
+        let since = self.missing_since.filter(|_| self.supports_deadline == Some(true))?;
         let missing = now.since(since);
-        (missing > MAY_BE_MISSING).then(|| format!("the guard's event has not run on the server for {missing:?}"))
+        (missing > GUARD_START_GRACE_PERIOD)
+            .then(|| format!("the guard's event has not run on the server for {missing:?}"))
     }
 }

@@ -1,4 +1,4 @@
-//! What the sidecar's decisions are told, and what they ask of its loop.
+//! The events that the sidecar's state machine handles, and the work that it requests from the loop.
 
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{LeaseContent, LeaseDuration, LeaseEpoch, MonotonicTime, ServerUuid, WriteLease};
@@ -6,144 +6,145 @@ use bloodraven_types::{LeaseContent, LeaseDuration, LeaseEpoch, MonotonicTime, S
 use super::settings::SiteSettings;
 use crate::lease::{FenceCause, Input, PromiseRecord};
 
-/// What a look at the server shows.
+/// The result of a successful probe of the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ServerLook {
-    /// Which server answered.
+pub struct ServerProbe {
+    /// The server that responded.
     pub server_uuid: ServerUuid,
-    /// Whether `read_only` or `super_read_only` reads OFF.
+    /// Whether `read_only` or `super_read_only` is `OFF`.
     pub writable: bool,
     /// `@@GLOBAL.offline_mode`.
     pub offline_mode: bool,
-    /// What the guard does.
-    pub guard: GuardLook,
+    /// The state of the guard.
+    pub guard: GuardProbe,
 }
 
-/// What the guard inside the server does.
+/// The state of the guard inside the server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GuardLook {
-    /// Whether a run of its event watches.
+pub struct GuardProbe {
+    /// Whether the guard event is running.
     pub watches: bool,
-    /// Whether the server is read-only by its fence.
+    /// Whether the server is read-only because the guard fenced it.
     pub has_fenced: bool,
 }
 
-/// Why a look shows nothing.
+/// The reason why a probe failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NoLook {
-    /// Its address refuses connections, and the process is gone where that can be seen.
+pub enum ServerProbeError {
+    /// The server's address refuses connections and, if the sidecar can check that, its process has exited.
     Gone,
-    /// It does not answer. It may hang, and may acknowledge when it goes on.
+    /// The server does not respond. It may be hung, and may acknowledge commits when it resumes.
     Silent,
-    /// It answers with this error, as to a login while it has too many connections: it runs, and may take writes.
+    /// The server returned this error, such as "too many connections". It is running and may accept writes.
     Refused(String),
 }
 
-/// What has happened.
+/// An input to the sidecar's state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// Time has passed.
     Tick,
     /// The group's spec was read.
     Told(SiteSettings),
-    /// For the decisions of the lease's holder.
+    /// An input for the lease holder.
     Lease(Input),
-    /// A look that was sent then has come back.
-    Looked(MonotonicTime, Result<ServerLook, NoLook>),
-    /// A request to fence was answered, whatever it came to: the look that follows shows it.
+    /// A probe that was sent at the given time has completed.
+    Looked(MonotonicTime, Result<ServerProbe, ServerProbeError>),
+    /// A fence request has completed. The next probe shows whether it succeeded.
     FenceAnswered,
-    /// The guard's lock is held, or not.
+    /// Whether the guard's lock is held.
     Guarded(bool),
-    /// Whether the guard has taken in for how long writes are allowed; one of an older release cannot. Nothing without an answer.
+    /// Whether the guard accepted the deadline for writes, which a guard from an older release cannot. `None` if the
+    /// server did not respond.
     GuardTold(Option<bool>),
-    /// The write of the lease was rehearsed; an error is given as text.
+    /// The result of a dry-run write of the lease.
     Rehearsed(Result<(), String>),
     /// The privileges that the account lacks.
     Privileges(Vec<&'static str>),
-    /// It is on disk that applications are let in again.
+    /// The state file now records that applications are admitted again.
     NotedOpen,
-    /// The wall clock was stepped back. Nothing here counts by it, but the scheduler of the guard's event does.
+    /// The wall clock was stepped back. The sidecar does not depend on it, but the scheduler of the guard event does.
     WallSteppedBack,
-    /// The event scheduler was made to reckon anew, or could not be.
+    /// Whether the event scheduler was restarted successfully.
     EventsRestarted(bool),
 }
 
-/// What the loop has to do.
+/// Work for the sidecar's loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Work {
-    /// Look at the server.
+    /// Probe the server.
     Look,
-    /// Read the lease, from storage.
+    /// Read the lease from storage.
     Read,
-    /// Write the lease over just that version; without one it is made.
+    /// Write the lease, conditional on its version.
     Write {
-        /// The version.
+        /// The version to overwrite, or `None` to create the lease.
         over: Option<WriteLease>,
-        /// What to make of it.
+        /// The new content.
         content: LeaseContent,
     },
-    /// Ask these peers for a promise, at once.
+    /// Ask peers for a promise concurrently.
     AskPeers {
-        /// Whom.
+        /// The peers to ask.
         peers: Vec<SiteSpec>,
-        /// For this epoch.
+        /// The epoch of the promise.
         epoch: LeaseEpoch,
-        /// For this long.
+        /// The duration of the promise.
         duration: LeaseDuration,
     },
-    /// `super_read_only=ON`.
+    /// Set `super_read_only=ON`.
     Fence,
-    /// Note on disk that applications are shut out, then `offline_mode=ON`, and let the guard fence as well.
+    /// Record on disk that applications are locked out, then set `offline_mode=ON` and let the guard fence as well.
     ShutOut,
-    /// `offline_mode=OFF`.
+    /// Set `offline_mode=OFF`.
     LetIn,
-    /// End the sessions that applications still have on a server that was fenced, a moment after.
+    /// Kill the remaining application sessions shortly after the server was fenced.
     EndSessions,
-    /// Note on disk that applications are let in.
+    /// Record on disk that applications are admitted again.
     NoteOpen,
-    /// SIGKILL to mysqld.
+    /// Send `SIGKILL` to mysqld.
     Kill,
-    /// Make the server's event scheduler reckon anew, so that the guard's event is due again.
+    /// Restart the server's event scheduler, so that the guard event is due again.
     RestartEvents,
     /// Take or keep the guard's lock on a session that may be idle for this many seconds.
     Guard(u32),
-    /// Tell the guard that writes are allowed until then.
+    /// Send the guard the deadline for writes.
     TellGuard(MonotonicTime),
-    /// Rehearse a write of the lease.
+    /// Write the lease as a dry run.
     Rehearse {
-        /// Over which version.
+        /// The version to overwrite.
         over: Option<WriteLease>,
-        /// With what.
+        /// The content to write.
         content: LeaseContent,
     },
     /// Read the account's privileges.
     ReadPrivileges,
-    /// Bring [`Sidecar::kept`](super::Sidecar::kept) to disk.
+    /// Persist [`Sidecar::kept`](super::Sidecar::kept).
     Keep(PromiseRecord),
-    /// Report this.
+    /// Report a notice.
     Say(Notice),
 }
 
-/// What the sidecar reports.
+/// An occurrence that the sidecar reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// A fence begins.
+    /// Fencing has started.
     FenceBegun(FenceCause),
-    /// Applications are shut out for it.
+    /// `offline_mode` is being enabled for the fence.
     ShuttingOut,
-    /// It is proven.
+    /// The fence is confirmed.
     FenceProven,
-    /// mysqld is killed.
+    /// mysqld is being killed.
     Killing,
-    /// The guard has fenced the server: no sidecar held its lock, and what it was told of the lease had run out.
+    /// The guard has fenced the server: no sidecar held its lock, and its deadline had passed.
     GuardFenced,
-    /// The guard cannot be told of the lease: it is an older release's, and fences as soon as the sidecar ends.
+    /// The guard is from an older release and does not support deadlines. It fences as soon as the sidecar exits.
     GuardOutdated,
-    /// The lease names an older epoch than one that was held or consented to: the API server's data is older than that.
+    /// The lease has an older epoch than one that was held or consented to, so the API server's data is outdated.
     EpochWentBack {
-        /// What it names.
+        /// The epoch in the lease.
         named: LeaseEpoch,
-        /// What is known here.
+        /// The newest epoch that this sidecar knows.
         known: LeaseEpoch,
     },
 }

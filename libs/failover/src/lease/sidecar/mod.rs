@@ -1,13 +1,13 @@
-//! All decisions of a sidecar: the holder of the lease, the book of promises, the guard and the self-test, and what the sidecar's loop
-//! has to do for them.
+//! The sidecar's state machine. It combines the lease holder, the promises, the guard and the self-test, and derives
+//! the work for the sidecar's loop.
 //!
 //! ```text
-//! loop ── Event { time, look, answer, spec } ─► Sidecar ── Work { look, renew, ask, fence, hold the guard, keep } ─► loop
+//! loop ── Event { tick, probe, response, spec } ─► Sidecar ── Work { probe, renew, ask, fence, guard, save } ─► loop
 //! ```
 //!
-//! The loop has every [`Work`] carried out beside it and hands in what came of it. Time comes first: a process that was paused takes
-//! [`Event::Tick`] in before anything else, and that fences before any request is answered. An answer is given only after what
-//! [`Sidecar::kept`] says is on disk.
+//! The loop runs each [`Work`] item in the background and passes the result back as an event. Time takes priority: a
+//! process that was paused handles [`Event::Tick`] first, and so fences before it responds to any request. A response
+//! is sent only after [`Sidecar::kept`] is on disk.
 
 mod epochs;
 mod guard;
@@ -20,31 +20,31 @@ use std::time::Duration;
 use bloodraven_types::lease::{SidecarAnswer, SidecarRequest, SidecarStatus};
 use bloodraven_types::{LeaseDuration, LeaseEpoch, MonotonicTime, SiteName, WriteLease};
 
-pub use messages::{Event, GuardLook, NoLook, Notice, ServerLook, Work};
+pub use messages::{Event, GuardProbe, Notice, ServerProbe, ServerProbeError, Work};
 pub use settings::SiteSettings;
 
 use self::epochs::Epochs;
 use self::guard::Guard;
-use self::selftest::{REHEARSE_AGAIN, REHEARSE_EVERY, SelfTest};
+use self::selftest::{DRY_RUN_INTERVAL, DRY_RUN_RETRY_INTERVAL, SelfTest};
 use super::{Action, GuardTimeout, Holder, Input, PromiseRecord, Promises, ServerState, change};
 
-/// How long a rehearsal may take.
-const REHEARSED_WITHIN: Duration = Duration::from_secs(5);
-/// The guard's timeout in a group without a write lease: it is there and never fences.
+/// How long a dry-run write of the lease may take.
+const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The guard's timeout in a group without a write lease, where the guard is installed but is not meant to fence.
 const WITHOUT_LEASE_SECONDS: u32 = 60;
 
-/// What an earlier process left on disk.
+/// The state that an earlier process left on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PersistedState {
-    /// Its promises and consents.
+    /// The promises and consents of that process.
     pub promises: PromiseRecord,
-    /// Whether it shut applications out.
+    /// Whether that process locked applications out with `offline_mode`.
     pub shut_out: bool,
 }
 
-/// What is under way, so that nothing is asked twice at once.
+/// The requests in flight, tracked so that none is sent twice concurrently.
 #[derive(Clone, Copy, Debug, Default)]
-struct UnderWay {
+struct InFlight {
     look: bool,
     guard: bool,
     fence: bool,
@@ -52,35 +52,35 @@ struct UnderWay {
     restart: bool,
 }
 
-/// The decisions of a sidecar, with what they rest on.
+/// The state machine of a sidecar.
 #[derive(Clone, Debug)]
 pub struct Sidecar {
     site: SiteName,
-    told: Option<SiteSettings>,
+    config: Option<SiteSettings>,
     holder: Option<Holder>,
-    book: Promises,
+    promises: Promises,
     test: SelfTest,
     next_rehearsal: MonotonicTime,
-    under_way: UnderWay,
-    /// Applications were shut out for a fence and are not let in again yet.
+    in_flight: InFlight,
+    /// Whether applications were locked out for a fence and have not been admitted again.
     shut_out: bool,
-    /// The guard's event waits for a moment that is long to come.
+    /// Whether the guard event is scheduled far in the future because the wall clock was stepped back.
     guard_sleeps: bool,
     guard: Guard,
     epochs: Epochs,
 }
 
 impl Sidecar {
-    /// A sidecar that has just started.
+    /// Creates the state of a sidecar that has just started.
     pub fn new(site: SiteName, left: PersistedState, now: MonotonicTime) -> Self {
         Self {
             site,
-            told: None,
+            config: None,
             holder: None,
-            book: Promises::load(left.promises, now),
+            promises: Promises::load(left.promises, now),
             test: SelfTest::default(),
             next_rehearsal: now,
-            under_way: UnderWay::default(),
+            in_flight: InFlight::default(),
             shut_out: left.shut_out,
             guard_sleeps: false,
             guard: Guard::default(),
@@ -98,36 +98,36 @@ impl Sidecar {
         self.test.guard_held
     }
 
-    /// What has to be on disk before the last answer is given.
+    /// The state that must be on disk before the last response is sent.
     pub const fn kept(&self) -> PromiseRecord {
-        self.book.record()
+        self.promises.record()
     }
 
-    /// Takes in what happened and says what is to be done.
+    /// Handles an event and returns the resulting work.
     pub fn handle(&mut self, now: MonotonicTime, event: Event) -> Vec<Work> {
         let mut work = Vec::new();
         match event {
             Event::Tick => self.tick(now, &mut work),
-            Event::Told(told) => self.learn(now, told, &mut work),
+            Event::Told(config) => self.apply_settings(now, config, &mut work),
             Event::Lease(input) => self.input(now, input, &mut work),
-            Event::Looked(sent, looked) => self.looked(now, sent, looked, &mut work),
+            Event::Looked(sent, looked) => self.handle_probe(now, sent, looked, &mut work),
             Event::FenceAnswered => {
-                self.under_way.fence = false;
-                // Read back at once: that is when the fence is proven.
-                self.under_way.look = true;
+                self.in_flight.fence = false;
+                // Probe immediately, because only a probe confirms the fence.
+                self.in_flight.look = true;
                 work.push(Work::Look);
             }
             Event::Guarded(held) => {
-                self.under_way.guard = false;
+                self.in_flight.guard = false;
                 self.test.guard_held = held;
             }
-            Event::GuardTold(understood) => self.guard.heard(understood, &mut work),
+            Event::GuardTold(understood) => self.guard.handle_response(understood, &mut work),
             Event::Rehearsed(outcome) => {
-                self.under_way.rehearsal = false;
+                self.in_flight.rehearsal = false;
                 let again = if outcome.is_ok() {
-                    REHEARSE_EVERY
+                    DRY_RUN_INTERVAL
                 } else {
-                    REHEARSE_AGAIN
+                    DRY_RUN_RETRY_INTERVAL
                 };
                 self.next_rehearsal = now.after(again);
                 self.test.rehearsed = Some(outcome);
@@ -139,22 +139,23 @@ impl Sidecar {
                 self.wake_guard(&mut work);
             }
             Event::EventsRestarted(done) => {
-                self.under_way.restart = false;
+                self.in_flight.restart = false;
                 self.guard_sleeps &= !done;
             }
         }
         work
     }
 
-    /// Answers a question. The answer is given once [`Sidecar::kept`] is on disk; a status needs no disk.
+    /// Handles a request. The response must not be sent before [`Sidecar::kept`] is on disk, except for a status
+    /// request.
     pub fn answer(&mut self, now: MonotonicTime, request: &SidecarRequest) -> SidecarAnswer {
         let forgotten = match (request, self.longest_lease()) {
             (SidecarRequest::Status, _) => Duration::ZERO,
             (SidecarRequest::Promise { .. } | SidecarRequest::Consent { .. }, Some(longest)) => {
-                self.book.count_on_lost(now, longest)
+                self.promises.count_on_lost(now, longest)
             }
             (SidecarRequest::Promise { .. } | SidecarRequest::Consent { .. }, None)
-                if self.book.record().incomplete =>
+                if self.promises.record().incomplete =>
             {
                 return SidecarAnswer::Refused("the group has not been read yet".to_owned());
             }
@@ -162,15 +163,15 @@ impl Sidecar {
         };
         match request {
             SidecarRequest::Promise { .. } if forgotten > Duration::ZERO => SidecarAnswer::Refused(format!(
-                "the record of earlier promises is missing, so none is made for another {forgotten:?}"
+                "the record of earlier promises is missing; refusing promises for another {forgotten:?}"
             )),
             SidecarRequest::Status => SidecarAnswer::Status(self.status(now)),
-            SidecarRequest::Consent { epoch } => SidecarAnswer::Consented(self.book.consent(now, *epoch)),
+            SidecarRequest::Consent { epoch } => SidecarAnswer::Consented(self.promises.consent(now, *epoch)),
             SidecarRequest::Promise { epoch, duration } => {
-                if let Some(what) = self.writes_beside() {
-                    return SidecarAnswer::Refused(format!("the server beside this sidecar {what}"));
+                if let Some(what) = self.promise_refusal() {
+                    return SidecarAnswer::Refused(format!("this sidecar's server {what}"));
                 }
-                match self.book.promise(now, *epoch, *duration) {
+                match self.promises.promise(now, *epoch, *duration) {
                     Ok(promise) => SidecarAnswer::Promise(promise),
                     Err(refused) => SidecarAnswer::Refused(refused.to_string()),
                 }
@@ -178,33 +179,34 @@ impl Sidecar {
         }
     }
 
-    /// Why another writer gets no promise. An API server that was restored from a backup may have given the lease to this server while the
-    /// other one went on by promises: without another one it stops within a lease.
-    fn writes_beside(&self) -> Option<&'static str> {
+    /// The reason to refuse a promise to another primary. An API server that was restored from a backup may have
+    /// granted the lease to this server while the other one continued on promises. Without further promises, the other
+    /// server stops within one lease duration.
+    fn promise_refusal(&self) -> Option<&'static str> {
         match self.holder.as_ref()?.standing() {
             ServerState::Fencing(_) => Some("is being fenced"),
-            ServerState::Writable { .. } => Some("takes writes itself"),
+            ServerState::Writable { .. } => Some("is itself writable"),
             ServerState::Unseen | ServerState::ReadOnly { .. } | ServerState::Gone { .. } => None,
         }
     }
 
-    /// Everything that is wrong with the path of the lease, as text; nothing when the site can be made primary.
+    /// Lists the problems that would prevent this site from holding the lease. Empty if the site can be made primary.
     pub fn problems(&self, now: MonotonicTime) -> Vec<String> {
-        if self.told.as_ref().is_some_and(|told| !told.enabled) {
+        if self.config.as_ref().is_some_and(|config| !config.enabled) {
             return Vec::new();
         }
         let mut problems = self.test.problems(self.holder.as_ref(), now);
-        if self.under_way.rehearsal && now.since(self.next_rehearsal) > REHEARSED_WITHIN {
-            problems.push("the disk for its promises, or the API server, does not answer".to_owned());
+        if self.in_flight.rehearsal && now.since(self.next_rehearsal) > DRY_RUN_TIMEOUT {
+            problems.push("the disk that stores promises, or the API server, is not responding".to_owned());
         }
         problems.extend(self.guard.problem(now));
         problems
     }
 
-    /// The longest duration that a promise can have been asked for: the lease's own, or that of the spec.
+    /// The longest duration for which a promise may have been requested: that of the lease or that of the spec.
     fn longest_lease(&self) -> Option<LeaseDuration> {
         let recorded = self.holder.as_ref().and_then(Holder::lease).map(|lease| lease.duration);
-        recorded.max(self.told.as_ref().map(|told| told.settings.duration))
+        recorded.max(self.config.as_ref().map(|config| config.settings.duration))
     }
 
     fn status(&self, now: MonotonicTime) -> SidecarStatus {
@@ -217,51 +219,52 @@ impl Sidecar {
         }
     }
 
-    fn learn(&mut self, now: MonotonicTime, told: SiteSettings, work: &mut Vec<Work>) {
+    fn apply_settings(&mut self, now: MonotonicTime, config: SiteSettings, work: &mut Vec<Work>) {
         match &self.holder {
-            Some(_) => self.input(now, Input::Settings(told.settings.clone()), work),
-            None => self.holder = Some(Holder::new(told.settings.clone(), now)),
+            Some(_) => self.input(now, Input::Settings(config.settings.clone()), work),
+            None => self.holder = Some(Holder::new(config.settings.clone(), now)),
         }
-        self.told = Some(told);
+        self.config = Some(config);
     }
 
     fn tick(&mut self, now: MonotonicTime, work: &mut Vec<Work>) {
         self.input(now, Input::Tick, work);
-        if !self.under_way.look {
-            self.under_way.look = true;
+        if !self.in_flight.look {
+            self.in_flight.look = true;
             work.push(Work::Look);
         }
         self.wake_guard(work);
         self.hold_guard(now, work);
-        self.tell_guard(now, work);
+        self.update_guard_deadline(now, work);
         self.rehearse(now, work);
         let lease = self.holder.as_ref().filter(|holder| holder.no_news_since().is_none());
         if let Some(lease) = lease.and_then(Holder::lease) {
             self.epochs
-                .compare(now, lease.epoch, self.book.record().consented, work);
+                .compare(now, lease.epoch, self.promises.record().consented, work);
         }
     }
 
-    /// A read-only server begins no events: nothing would take the place of the run that sleeps there.
+    /// Restarts the event scheduler, but only on a writable server. A read-only server starts no events, so nothing
+    /// would replace the sleeping guard event.
     fn wake_guard(&mut self, work: &mut Vec<Work>) {
         let standing = self.holder.as_ref().map(Holder::standing);
         let is_open = matches!(standing, Some(ServerState::Writable { .. } | ServerState::Fencing(_)));
-        if self.guard_sleeps && is_open && !self.under_way.restart {
-            self.under_way.restart = true;
+        if self.guard_sleeps && is_open && !self.in_flight.restart {
+            self.in_flight.restart = true;
             work.push(Work::RestartEvents);
         }
     }
 
-    /// Pings the guard, or leaves it alone.
+    /// Pings the guard's session, unless the holder requires that it be left to time out.
     fn hold_guard(&mut self, now: MonotonicTime, work: &mut Vec<Work>) {
-        let timeout = match (&self.told, &self.holder) {
-            (Some(told), _) if !told.enabled => GuardTimeout::Seconds(WITHOUT_LEASE_SECONDS),
+        let timeout = match (&self.config, &self.holder) {
+            (Some(config), _) if !config.enabled => GuardTimeout::Seconds(WITHOUT_LEASE_SECONDS),
             (_, Some(holder)) => holder.guard_timeout(now),
             (_, None) => GuardTimeout::Nothing,
         };
         match timeout {
-            GuardTimeout::Seconds(seconds) if !self.under_way.guard => {
-                self.under_way.guard = true;
+            GuardTimeout::Seconds(seconds) if !self.in_flight.guard => {
+                self.in_flight.guard = true;
                 work.push(Work::Guard(seconds));
             }
             GuardTimeout::Seconds(_) => {}
@@ -269,35 +272,36 @@ impl Sidecar {
         }
     }
 
-    /// Without a write lease the guard is told of a minute again and again: it is there and fences only a server that is left alone.
-    fn tell_guard(&mut self, now: MonotonicTime, work: &mut Vec<Work>) {
+    /// Sends the guard its deadline. Without a write lease the deadline is repeatedly set a minute ahead, so the guard
+    /// only fences a server that has lost its sidecar.
+    fn update_guard_deadline(&mut self, now: MonotonicTime, work: &mut Vec<Work>) {
         let minute = Duration::from_secs(WITHOUT_LEASE_SECONDS.into());
-        let until = match (&self.told, &self.holder) {
-            (Some(told), _) if !told.enabled => match self.guard.told() {
+        let until = match (&self.config, &self.holder) {
+            (Some(config), _) if !config.enabled => match self.guard.sent_deadline() {
                 Some(until) if until.since(now) > minute / 2 => Some(until),
                 Some(_) | None => Some(now.after(minute)),
             },
             (_, holder) => holder.as_ref().and_then(Holder::guard_waits_until),
         };
         if let Some(until) = until {
-            self.guard.tell(until, work);
+            self.guard.send_deadline(until, work);
         }
     }
 
     fn rehearse(&mut self, now: MonotonicTime, work: &mut Vec<Work>) {
-        let (Some(holder), Some(told)) = (&self.holder, &self.told) else {
+        let (Some(holder), Some(config)) = (&self.holder, &self.config) else {
             return;
         };
-        if self.under_way.rehearsal || now < self.next_rehearsal {
+        if self.in_flight.rehearsal || now < self.next_rehearsal {
             return;
         }
         let Some(me) = holder.me() else { return };
         let content = holder.lease().map_or_else(
-            || change::first(&me, told.settings.duration, LeaseEpoch::default()),
+            || change::first(&me, config.settings.duration, LeaseEpoch::default()),
             WriteLease::content,
         );
-        self.under_way.rehearsal = true;
-        // It may have been due for long: what it takes counts from here.
+        self.in_flight.rehearsal = true;
+        // The dry run may be long overdue, so measure its timeout from now.
         self.next_rehearsal = now;
         work.push(Work::Rehearse {
             over: holder.lease().cloned(),
@@ -309,15 +313,15 @@ impl Sidecar {
         }
     }
 
-    fn looked(
+    fn handle_probe(
         &mut self,
         now: MonotonicTime,
         sent: MonotonicTime,
-        looked: Result<ServerLook, NoLook>,
+        looked: Result<ServerProbe, ServerProbeError>,
         work: &mut Vec<Work>,
     ) {
-        self.under_way.look = false;
-        self.test.failed_look = looked.as_ref().err().cloned();
+        self.in_flight.look = false;
+        self.test.failed_probe = looked.as_ref().err().cloned();
         let input = match looked {
             Ok(look) => {
                 let was_gone = self
@@ -325,25 +329,25 @@ impl Sidecar {
                     .as_ref()
                     .is_some_and(|holder| matches!(holder.standing(), ServerState::Gone { .. }));
                 self.test.boots_writable = look.writable && (was_gone || self.test.boots_writable);
-                self.let_in(look, work);
-                self.guard.looked(now, look, work);
+                self.readmit_applications(look, work);
+                self.guard.handle_probe(now, look, work);
                 Input::Looked {
                     sent,
                     server_uuid: look.server_uuid,
                     writable: look.writable,
                 }
             }
-            Err(NoLook::Gone) => Input::Gone { sent },
-            Err(NoLook::Silent) => Input::Silent { sent },
-            Err(NoLook::Refused(_)) => Input::Refused { sent },
+            Err(ServerProbeError::Gone) => Input::Gone { sent },
+            Err(ServerProbeError::Silent) => Input::Silent { sent },
+            Err(ServerProbeError::Refused(_)) => Input::Refused { sent },
         };
         self.input(now, input, work);
     }
 
-    /// Applications that were shut out for a fence are let in as soon as it is read back, replicas above all. They are let in as well where
-    /// the fence never came about and the server takes writes again under an accepted renewal: else `offline_mode` would stay on
-    /// (X-OFF-01).
-    fn let_in(&self, look: ServerLook, work: &mut Vec<Work>) {
+    /// Disables an `offline_mode` that was enabled for a fence as soon as the fence is confirmed, mainly so that
+    /// replicas can connect. It is also disabled if the fence never took effect and the server is writable under an
+    /// accepted renewal; otherwise `offline_mode` would stay on (X-OFF-01).
+    fn readmit_applications(&self, look: ServerProbe, work: &mut Vec<Work>) {
         let standing = self.holder.as_ref().map(Holder::standing);
         let may_write = matches!(standing, Some(ServerState::Writable { proof: Some(_), .. }));
         if self.shut_out && (!look.writable || may_write) {
@@ -351,9 +355,9 @@ impl Sidecar {
         }
     }
 
-    /// Gives one input to the holder of the lease. A group without a lease is looked at only.
+    /// Passes an input to the lease holder. In a group without a lease, the server is only probed.
     fn input(&mut self, now: MonotonicTime, input: Input, work: &mut Vec<Work>) {
-        let enabled = self.told.as_ref().is_some_and(|told| told.enabled);
+        let enabled = self.config.as_ref().is_some_and(|config| config.enabled);
         let Some(holder) = &mut self.holder else { return };
         if !enabled && !matches!(input, Input::Settings(_)) {
             return;
@@ -365,42 +369,47 @@ impl Sidecar {
         if held != held_before
             && let Some(epoch) = held
         {
-            // A sidecar that has held an epoch makes no promise for an older one, not after a restart either.
-            self.book.consent(now, epoch);
-            work.push(Work::Keep(self.book.record()));
+            // A sidecar that has held an epoch must make no promise for an older one, even after a restart.
+            self.promises.consent(now, epoch);
+            work.push(Work::Keep(self.promises.record()));
         }
         for action in actions {
             if let Action::Fence(cause) = &action
                 && std::mem::take(&mut is_new_fence)
             {
                 work.push(Work::Say(Notice::FenceBegun(cause.clone())));
-                // Now, while no fence keeps the word from being written; the guard acts on it once it is asked to.
-                self.guard.tell(now, work);
+                // Send the deadline now, before the fence blocks that write. The guard acts on it once asked to fence.
+                self.guard.send_deadline(now, work);
             }
-            self.carry_out(action, work);
+            self.schedule_action(action, work);
         }
     }
 
-    fn carry_out(&mut self, action: Action, work: &mut Vec<Work>) {
+    fn schedule_action(&mut self, action: Action, work: &mut Vec<Work>) {
         match action {
             Action::Read => work.push(Work::Read),
             Action::Write { over, content } => work.push(Work::Write { over, content }),
             Action::AskPeers { epoch, duration } => work.push(Work::AskPeers {
-                peers: self.told.as_ref().map(|told| told.peers.clone()).unwrap_or_default(),
+                peers: self
+                    .config
+                    .as_ref()
+                    .map(|config| config.peers.clone())
+                    .unwrap_or_default(),
                 epoch,
                 duration,
             }),
-            Action::Fence(_) if self.under_way.fence => {}
+            Action::Fence(_) if self.in_flight.fence => {}
             Action::Fence(_) => {
-                self.under_way.fence = true;
+                self.in_flight.fence = true;
                 work.push(Work::Fence);
             }
             Action::CloseToApplications => {
                 self.shut_out = true;
-                self.guard.asked();
+                self.guard.mark_fence_requested();
                 work.extend([Work::Say(Notice::ShuttingOut), Work::ShutOut]);
             }
-            // The look that proves it also lets applications in that were shut out. Those that were not still have their sessions.
+            // The confirming probe also readmits applications that were locked out. If they were not locked out, their
+            // sessions still exist and must be killed.
             Action::FenceProven => {
                 work.push(Work::Say(Notice::FenceProven));
                 let standing = self.holder.as_ref().map(Holder::standing);

@@ -1,34 +1,35 @@
-//! Whether the site could be made primary: the path of the lease, gone as far as it can be without holding it.
+//! The self-test checks whether the site could be made primary. It exercises the lease path as far as possible without
+//! holding the lease.
 
 use std::time::Duration;
 
 use bloodraven_types::MonotonicTime;
 
-use super::messages::NoLook;
+use super::messages::ServerProbeError;
 use crate::lease::{FenceCause, GuardTimeout, Holder, ServerState};
 
-/// How often the path is rehearsed once it is sound, and before.
-pub(super) const REHEARSE_EVERY: Duration = Duration::from_secs(30);
-/// How often while it is not.
-pub(super) const REHEARSE_AGAIN: Duration = Duration::from_secs(1);
+/// The interval between dry-run writes of the lease after one has succeeded.
+pub(super) const DRY_RUN_INTERVAL: Duration = Duration::from_secs(30);
+/// The interval between dry-run writes of the lease after one has failed.
+pub(super) const DRY_RUN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What is known of the path.
+/// The results of the self-test.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SelfTest {
-    /// What the last rehearsed write came to; nothing yet.
+    /// The result of the last dry-run write, or `None` before the first one.
     pub(super) rehearsed: Option<Result<(), String>>,
-    /// Privileges that the account lacks; nothing yet.
+    /// The privileges that the account lacks, or `None` before the first check.
     pub(super) missing_privileges: Option<Vec<&'static str>>,
     /// Whether the guard's lock was held at the last attempt.
     pub(super) guard_held: bool,
-    /// Why the latest look at the server has failed.
-    pub(super) failed_look: Option<NoLook>,
-    /// The server was writable when it was first seen after its end: it does not boot read-only.
+    /// Why the latest probe of the server failed.
+    pub(super) failed_probe: Option<ServerProbeError>,
+    /// Whether the server was writable when first seen after a restart, which means that it does not start read-only.
     pub(super) boots_writable: bool,
 }
 
 impl SelfTest {
-    /// Everything that is wrong, as text; nothing when the site can be made primary.
+    /// Lists all problems. Empty if the site can be made primary.
     pub(super) fn problems(&self, holder: Option<&Holder>, now: MonotonicTime) -> Vec<String> {
         let mut problems = Vec::new();
         let Some(holder) = holder else {
@@ -36,7 +37,7 @@ impl SelfTest {
             return problems;
         };
         match &self.rehearsed {
-            None => problems.push("writing the lease has not been rehearsed yet".to_owned()),
+            None => problems.push("the dry-run write of the lease has not completed yet".to_owned()),
             Some(Err(error)) => problems.push(error.clone()),
             Some(Ok(())) => {}
         }
@@ -48,18 +49,25 @@ impl SelfTest {
             Some(_) => {}
         }
         if self.boots_writable {
-            problems
-                .push("the server was writable right after its start; it must boot with super_read_only=ON".to_owned());
+            problems.push(
+                "the server was writable right after it started; it must boot with super_read_only=ON".to_owned(),
+            );
         }
         if let Some(since) = holder.no_news_since() {
-            problems.push(format!("no news of the lease for {:?}", now.since(since)));
+            problems.push(format!(
+                "no news of the lease: requests have been failing for {:?}",
+                now.since(since)
+            ));
         }
         match (holder.standing(), holder.guard_timeout(now)) {
-            (ServerState::Unseen | ServerState::Gone { .. }, _) => problems.push(self.why_unseen()),
-            // A fence of a server that is away goes on until the server is back.
-            (ServerState::Fencing(_), _) if self.failed_look.is_some() => problems.push(self.why_unseen()),
+            (ServerState::Unseen | ServerState::Gone { .. }, _) => problems.push(self.describe_probe_failure()),
+            // Fencing of an unreachable server continues until the server is back.
+            (ServerState::Fencing(_), _) if self.failed_probe.is_some() => problems.push(self.describe_probe_failure()),
             (ServerState::Fencing(fencing), _) => {
-                problems.push(format!("the server is being fenced: {}", in_words(&fencing.cause)));
+                problems.push(format!(
+                    "the server is being fenced: {}",
+                    describe_fence_cause(&fencing.cause)
+                ));
             }
             (ServerState::ReadOnly { .. } | ServerState::Writable { .. }, GuardTimeout::Seconds(_))
                 if !self.guard_held =>
@@ -74,19 +82,21 @@ impl SelfTest {
         problems
     }
 
-    /// A refusal is told in the server's words, so that an administrator can mend the account.
-    fn why_unseen(&self) -> String {
-        match &self.failed_look {
-            Some(NoLook::Refused(refusal)) => refusal.clone(),
-            Some(NoLook::Gone | NoLook::Silent) | None => "the server beside the sidecar does not answer".to_owned(),
+    /// Reports a rejection with the server's own error text, so that an administrator can fix the account.
+    fn describe_probe_failure(&self) -> String {
+        match &self.failed_probe {
+            Some(ServerProbeError::Refused(refusal)) => refusal.clone(),
+            Some(ServerProbeError::Gone | ServerProbeError::Silent) | None => {
+                "the sidecar's MySQL server is not responding".to_owned()
+            }
         }
     }
 }
 
-fn in_words(cause: &FenceCause) -> &'static str {
+fn describe_fence_cause(cause: &FenceCause) -> &'static str {
     match cause {
         FenceCause::DeadlinePassed => "its write lease was not renewed in time",
         FenceCause::NotOurs { .. } => "it does not hold the write lease",
-        FenceCause::NoCandidate => "its site is no PrimaryCandidate",
+        FenceCause::NoCandidate => "its site is not a PrimaryCandidate",
     }
 }

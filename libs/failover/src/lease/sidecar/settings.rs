@@ -1,26 +1,26 @@
-//! What the group's spec asks of this sidecar.
+//! The sidecar's settings, derived from the group's spec.
 
 use std::collections::BTreeSet;
 
+use bloodraven_types::enums::Durability;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::words::Durability;
 use bloodraven_types::{Group, LeaseDuration, SiteName, SiteRole};
 
 use crate::lease::HolderSettings;
 
-/// What the sidecar was told by the group as it was read last.
+/// The sidecar's settings, as of the last read of the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SiteSettings {
     /// Whether there is a write lease at all.
     pub enabled: bool,
-    /// For the decisions of the lease's holder.
+    /// The settings of the lease holder.
     pub settings: HolderSettings,
-    /// Every other PrimaryCandidate, with its address.
+    /// Every other `PrimaryCandidate`, with its address.
     pub peers: Vec<SiteSpec>,
 }
 
 impl SiteSettings {
-    /// Reads it off the group; nothing when the site is not in it.
+    /// Derives the settings from the group. Returns `None` if the site is not in the group.
     pub fn of(group: &Group, site: &SiteName, can_kill: bool) -> Option<Self> {
         let own = group.site(site)?;
         let candidates = group

@@ -1,27 +1,29 @@
-//! The caches of a group, one look after the other.
+//! A fixture for polling the caches of a group.
 
 use std::collections::BTreeMap;
 
-use bloodraven_failover::cache_topology::CacheLook::{Seen, Silent};
-use bloodraven_failover::cache_topology::{CacheAction, CacheLook, CacheLooks, CachePlan, CacheTopology, LeadCause};
+use bloodraven_failover::cache_topology::CacheProbe::{Seen, Silent};
+use bloodraven_failover::cache_topology::{
+    CacheAction, CachePlan, CacheProbe, CacheProbes, CachePromotionCause, CacheTopology,
+};
 use bloodraven_types::cache::{
     CacheEngine, CacheLink, CacheObservation, CachePhase, CacheReport, CacheRole, CacheSiteRole, DragonflyStatus,
 };
+use bloodraven_types::enums::OnSyncTimeout::Proceed;
 use bloodraven_types::group::SiteCacheSpec;
-use bloodraven_types::words::OnSyncTimeout::Proceed;
 use bloodraven_types::{EventReason, Fact, Group, Phase, Timestamp};
 
 use super::{FRA, IAD, PDX, World, at, facts, groups, site};
 
-/// The group `orders` with a cache at three sites, `iad` leading with history `one`.
+/// The group `orders` with caches at three sites. `iad` is the master, with replication history `one`.
 pub(crate) struct Caches {
     pub(crate) group: Group,
-    pub(crate) looks: CacheLooks,
+    pub(crate) looks: CacheProbes,
     topology: CacheTopology,
     now: i64,
 }
 
-pub(crate) fn cache(role: CacheRole, keys: u64, history: &str, offset: u64) -> CacheLook {
+pub(crate) fn cache(role: CacheRole, keys: u64, history: &str, offset: u64) -> CacheProbe {
     let mut report = CacheReport::from(CacheObservation {
         engine: CacheEngine::Dragonfly,
         version: "df-v1.40.1".to_owned(),
@@ -35,12 +37,12 @@ pub(crate) fn cache(role: CacheRole, keys: u64, history: &str, offset: u64) -> C
     Seen(Box::new(report))
 }
 
-pub(crate) fn master(keys: u64, history: &str, offset: u64) -> CacheLook {
+pub(crate) fn master(keys: u64, history: &str, offset: u64) -> CacheProbe {
     cache(CacheRole::Master { replicas: Vec::new() }, keys, history, offset)
 }
 
-/// One with ten keys.
-pub(crate) fn replica(of: &str, up: bool, history: &str, offset: u64) -> CacheLook {
+/// A replica with ten keys.
+pub(crate) fn replica(of: &str, up: bool, history: &str, offset: u64) -> CacheProbe {
     let link = CacheLink {
         host: format!("{of}.example"),
         port: 6379,
@@ -51,17 +53,17 @@ pub(crate) fn replica(of: &str, up: bool, history: &str, offset: u64) -> CacheLo
     cache(CacheRole::Replica(link), 10, history, offset)
 }
 
-/// The same cache with this many keys, or one that does not say how many.
-pub(crate) fn with_keys(look: CacheLook, keys: Option<u64>) -> CacheLook {
+/// The same cache with the given key count, or `None` if it reports none.
+pub(crate) fn with_keys(look: CacheProbe, keys: Option<u64>) -> CacheProbe {
     with(look, |seen| seen.observation.keys = keys)
 }
 
 /// The same cache in a process that has just started.
-pub(crate) fn restarted(look: CacheLook) -> CacheLook {
+pub(crate) fn restarted(look: CacheProbe) -> CacheProbe {
     with(look, |seen| seen.start_time = Some(at(0)))
 }
 
-pub(crate) fn with(mut look: CacheLook, change: impl FnOnce(&mut CacheReport)) -> CacheLook {
+pub(crate) fn with(mut look: CacheProbe, change: impl FnOnce(&mut CacheReport)) -> CacheProbe {
     if let Seen(seen) = &mut look {
         change(seen);
     }
@@ -73,16 +75,16 @@ pub(crate) fn reasons(plan: &CachePlan) -> Vec<EventReason> {
     plan.events.iter().map(|(reason, _)| *reason).collect()
 }
 
-pub(crate) fn silent() -> CacheLook {
+pub(crate) fn silent() -> CacheProbe {
     Silent("no answer".to_owned())
 }
 
-pub(crate) fn lead(source: &str, target: &str, cause: LeadCause) -> Option<CacheAction> {
+pub(crate) fn lead(source: &str, target: &str, cause: CachePromotionCause) -> Option<CacheAction> {
     let (source, target) = (Some(site(source)), site(target));
     Some(CacheAction::Lead { source, target, cause })
 }
 
-/// Whom the action has another one follow.
+/// The master that the plan's action attaches a replica to.
 pub(crate) fn followed(plan: &CachePlan) -> Option<&str> {
     let Some(CacheAction::Follow { master, .. }) = &plan.action else {
         return None;
@@ -111,7 +113,7 @@ impl Caches {
             .is(FRA, follows())
     }
 
-    /// The same after one look, so that the status knows each site's process.
+    /// Like `new`, after one poll, so that the status knows each site's process.
     pub(crate) fn settled() -> Self {
         let mut caches = Self::new();
         caches.look();
@@ -122,7 +124,7 @@ impl Caches {
         at(self.now)
     }
 
-    /// Who led at the last look, and with which history.
+    /// Sets the master and replication history recorded by the last poll.
     pub(crate) fn known(&mut self, leads: &str, history: Option<&str>) {
         self.group.status.dragonfly = Some(Box::new(DragonflyStatus {
             enabled: true,
@@ -132,19 +134,19 @@ impl Caches {
         }));
     }
 
-    pub(crate) fn is(mut self, name: &str, look: CacheLook) -> Self {
+    pub(crate) fn is(mut self, name: &str, look: CacheProbe) -> Self {
         self.looks.insert(site(name), look);
         self
     }
 
-    /// MySQL's role went to `pdx` by a failover that is on the record.
+    /// Records a MySQL failover to `pdx`.
     pub(crate) fn mysql_moved(mut self) -> Self {
         self.group.status.active_site = Some(site(PDX));
         groups::failed_over(&mut self.group, PDX, -5);
         self
     }
 
-    /// The same by a planned run whose takeover ended with this fact.
+    /// Like `mysql_moved`, but by a planned run whose cache takeover ended with `takeover`.
     pub(crate) fn moved_by(mut self, takeover: Fact) -> Self {
         let mut run = World::at_phase(Phase::WaitingForDragonflySync);
         run.group.status.dragonfly = self.group.status.dragonfly.take();
@@ -155,15 +157,15 @@ impl Caches {
         self.mysql_moved()
     }
 
-    /// A look, whose status is written as the cache's promoter writes it.
+    /// Polls once and writes the status as the cache promoter does.
     pub(crate) fn look(&mut self) -> CachePlan {
         self.now += 1;
-        let plan = self.topology.look(&self.group, &self.looks, at(self.now));
+        let plan = self.topology.evaluate(&self.group, &self.looks, at(self.now));
         self.group.status.dragonfly = Some(Box::new(plan.status.clone()));
         plan
     }
 
-    /// `count` looks, of which only the last may lead to something; the last one.
+    /// Polls `count` times, asserts that no poll before the last yields an action, and returns the last plan.
     pub(crate) fn looks(&mut self, count: u32) -> CachePlan {
         for _ in 1..count {
             assert_eq!(self.look().action, None, "{}", self.now);
@@ -171,7 +173,7 @@ impl Caches {
         self.look()
     }
 
-    /// Nothing is done, however long it lasts, and it stays in that phase; the last look.
+    /// Asserts that repeated polls yield no action and stay in `phase`, and returns the last plan.
     pub(crate) fn rests(&mut self, phase: CachePhase) -> CachePlan {
         for _ in 0..10 {
             let plan = self.look();
@@ -180,7 +182,7 @@ impl Caches {
         self.look()
     }
 
-    /// People are told that they have to say which data counts.
+    /// Asserts that the status asks an administrator to choose which data to keep.
     pub(crate) fn waits_for_a_human(&mut self) -> CachePlan {
         let plan = self.rests(CachePhase::Degraded);
         assert!(plan.status.message.contains("choose one"), "{plan:?}");
@@ -193,7 +195,9 @@ impl Caches {
 
     pub(crate) fn traffic(plan: &CachePlan) -> Vec<&str> {
         let labels = plan.labels.as_ref().unwrap();
-        let led = labels.iter().filter(|(_, (_, traffic))| *traffic);
+        let led = labels
+            .iter()
+            .filter(|(_, (role, traffic))| *traffic && *role == CacheSiteRole::Master);
         led.map(|(site, _)| site.as_str()).collect()
     }
 }

@@ -1,6 +1,6 @@
-//! Seeded dice: the same seed gives the same throws on every machine (SplitMix64).
+//! A seeded random number generator (SplitMix64): a seed gives the same sequence on every machine.
 
-/// Dice of one seed.
+/// The generator's state.
 pub(crate) struct Dice(u64);
 
 impl Dice {
@@ -18,7 +18,7 @@ impl Dice {
         usize::try_from(mixed % u64::try_from(sides).unwrap()).unwrap()
     }
 
-    /// Once in `sides` throws.
+    /// Returns true with a probability of one in `sides`.
     pub(crate) fn once_in(&mut self, sides: usize) -> bool {
         self.throw(sides) == 0
     }

@@ -1,4 +1,4 @@
-//! The facts of a run from `iad` to `pdx` that goes well, and how its steps fail.
+//! The facts of a successful run from `iad` to `pdx`, and the failure of each step.
 
 use bloodraven_types::fact::{
     CacheFailed, CacheOffset, CacheSynced, CacheTakenOver, CaughtUp, Drained, Fact, Fenced, Granted, Promoted,
@@ -9,7 +9,7 @@ use bloodraven_types::{Reason, StepState, Timestamp, WaitReason};
 
 use super::groups::{IAD, PDX, at, gtids, server, site};
 
-/// What `iad` had executed when it was fenced.
+/// The executed GTID set of `iad` when it was fenced.
 pub(crate) fn fenced_set() -> String {
     gtids(IAD, "1-100")
 }
@@ -183,7 +183,7 @@ pub(crate) fn unfenced() -> Fact {
     source_writable(IAD, false, target(true, true))
 }
 
-/// The source takes writes again, or did so already, beside a target in that state.
+/// Reports that the source is writable again, or already was, with the target in the given state.
 pub(crate) fn source_writable(source: &str, already_writable: bool, target: TargetRestored) -> Fact {
     Fact::Unfenced(Unfenced {
         source_server_uuid: server(source),
@@ -230,7 +230,7 @@ pub(crate) fn published_but(change: impl FnOnce(&mut Published)) -> Fact {
     Fact::Published(published)
 }
 
-/// One fact of each name, all of a plausible run.
+/// One plausible fact of each kind.
 pub(crate) fn one_of_each() -> Vec<Fact> {
     vec![
         Fact::Requested(bloodraven_types::fact::Requested { value: PDX.to_owned() }),

@@ -1,22 +1,22 @@
-//! The group of the tests: `orders` with two candidates, a disaster recovery site and a reader.
+//! The test group: `orders`, with two candidates, a disaster recovery site and a reader.
 
 use std::collections::BTreeMap;
 
 use bloodraven_failover::Write;
 use bloodraven_types::annotation;
+use bloodraven_types::enums::OnSyncTimeout;
 use bloodraven_types::group::{
     ClaimKind, ClaimStatus, DragonflyPlannedFailoverSpec, DragonflySpec, FailoverRecord, PlannedFailoverHold,
     PlannedFailoverSpec, SidecarSpec, SiteSpec, SiteStatus, WriteLeaseSpec,
 };
 use bloodraven_types::hold::StandingHold;
-use bloodraven_types::words::OnSyncTimeout;
 use bloodraven_types::{
     ConfigDuration, Epoch, Group, GroupKey, GroupSpec, GroupStatus, ObjectUid, Reason, ResourceVersion, RunId,
     ServerUuid, SiteName, SiteRole, SiteState, Timestamp,
 };
 use uuid::Uuid;
 
-/// The primary at the beginning.
+/// The initial primary.
 pub(crate) const IAD: &str = "iad";
 /// The candidate that the tests promote.
 pub(crate) const PDX: &str = "pdx";
@@ -25,7 +25,7 @@ pub(crate) const FRA: &str = "fra";
 /// The reader.
 pub(crate) const AMS: &str = "ams";
 
-/// This many seconds after 2026-04-20T14:32:00Z.
+/// The time `seconds` after 2026-04-20T14:32:00Z.
 pub(crate) fn at(seconds: i64) -> Timestamp {
     Timestamp::from_unix_seconds(1_776_695_520 + seconds)
 }
@@ -35,7 +35,7 @@ pub(crate) fn site(name: &str) -> SiteName {
     SiteName::new(name)
 }
 
-/// The server that a site has at the beginning.
+/// The UUID of a site's initial server.
 pub(crate) fn server(name: &str) -> ServerUuid {
     let number = match name {
         IAD => 1,
@@ -47,7 +47,7 @@ pub(crate) fn server(name: &str) -> ServerUuid {
     ServerUuid::new(Uuid::from_u128(number))
 }
 
-/// These transactions of the site's server, as MySQL writes a set.
+/// The GTID set with `range` from the site's server, in MySQL's format.
 pub(crate) fn gtids(name: &str, range: &str) -> String {
     format!("{}:{range}", server(name))
 }
@@ -103,7 +103,7 @@ pub(crate) fn orders() -> Group {
             write_lease: WriteLeaseSpec { enabled: false },
             split_brain_policy: bloodraven_types::group::SplitBrainPolicySpec::default(),
             replication: bloodraven_types::group::ReplicationSpec::default(),
-            durability: bloodraven_types::words::Durability::Async,
+            durability: bloodraven_types::enums::Durability::Async,
             semi_sync: bloodraven_types::group::SemiSyncSpec::default(),
             clone_timeout: ConfigDuration::seconds(3600),
             connection_drain_timeout: ConfigDuration::seconds(30),
@@ -150,7 +150,7 @@ pub(crate) fn spec_of<'a>(group: &'a mut Group, name: &str) -> &'a mut SiteSpec 
         .unwrap()
 }
 
-/// A failover to `target`, recorded this many seconds before (negative) or after the tests' beginning, in the status.
+/// Records in the status a failover to `target`, `seconds` after the test's start (negative for before).
 pub(crate) fn failed_over(group: &mut Group, target: &str, seconds: i64) {
     group.status.last_failover = Some(FailoverRecord {
         time: at(seconds),
@@ -159,7 +159,7 @@ pub(crate) fn failed_over(group: &mut Group, target: &str, seconds: i64) {
     });
 }
 
-/// The same, recorded in the annotations.
+/// Records a failover to `target` in the annotations.
 pub(crate) fn annotate_failover(group: &mut Group, time: &str, target: &str) {
     let record = [
         (annotation::LAST_FAILOVER, time),
@@ -170,7 +170,7 @@ pub(crate) fn annotate_failover(group: &mut Group, time: &str, target: &str) {
     }
 }
 
-/// What others than a planned run hold the claim for.
+/// Every claim kind except a planned failover.
 pub(crate) const ACTORS: [ClaimKind; 7] = [
     ClaimKind::Emergency,
     ClaimKind::Update,
@@ -181,7 +181,7 @@ pub(crate) const ACTORS: [ClaimKind; 7] = [
     ClaimKind::DragonflyUpgrade,
 ];
 
-/// The claim in another program's hands, for that.
+/// A claim of `kind` held by another controller.
 pub(crate) fn claimed(kind: ClaimKind) -> ClaimStatus {
     ClaimStatus {
         epoch: Epoch::new(4),
@@ -192,7 +192,7 @@ pub(crate) fn claimed(kind: ClaimKind) -> ClaimStatus {
     }
 }
 
-/// The automation hold that the run has left.
+/// The automation hold left by the run `run_id`.
 pub(crate) fn hold(run_id: RunId) -> PlannedFailoverHold {
     PlannedFailoverHold {
         run_id,
@@ -204,7 +204,7 @@ pub(crate) fn hold(run_id: RunId) -> PlannedFailoverHold {
     }
 }
 
-/// A deployment that keeps planned failovers waiting.
+/// A deployment hold that defers planned failovers.
 pub(crate) fn deployment(instance: &str, until: i64) -> StandingHold {
     StandingHold {
         operation: "deploy".to_owned(),
@@ -214,7 +214,7 @@ pub(crate) fn deployment(instance: &str, until: i64) -> StandingHold {
     }
 }
 
-/// A write commits.
+/// Applies a committed write to the group.
 pub(crate) fn apply(group: &mut Group, write: Write) {
     match write {
         Write::Status(status) => group.status = *status,

@@ -1,4 +1,4 @@
-//! The test kit: a group to begin with, a world that applies steps, facts of a run that goes well.
+//! The test kit: an initial group, a world that applies steps, and the facts of a successful run.
 
 pub(crate) mod caches;
 pub(crate) mod dice;
@@ -13,5 +13,5 @@ pub(crate) use world::World;
 
 use bloodraven_types::{Outcome, Reason};
 
-/// The end of a run, short.
+/// A run's outcome and reason.
 pub(crate) type Ending = (Outcome, Option<Reason>);

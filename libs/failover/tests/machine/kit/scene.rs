@@ -1,4 +1,4 @@
-//! An emergency on its way: a group that has lost its primary, and everything that may be told of it.
+//! A fixture for emergency failovers: a group that has lost its primary, and every possible input.
 
 use bloodraven_failover::emergency::{Illegal, Input, commands, step};
 use bloodraven_failover::{Effect, Verdict, Write};
@@ -6,8 +6,8 @@ use bloodraven_types::emergency::{
     CandidateNotPromoted, CandidatePromoted, EmergencyFailover, EmergencyWaiting, LeaseRevoked, LeaseSight,
     PrimaryBack, PrimaryLost, RelayDrained, RelayNotDrained, StopProof, Surveyed, WriterStopped,
 };
+use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::fact::Published;
-use bloodraven_types::words::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::{
     Command, EventReason, Group, LeaseDuration, LeaseEpoch, ResourceVersion, RunId, SiteState, StepState,
 };
@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::{IAD, PDX, at, groups, gtids, server, servers, site};
 
-/// A group without an active site, and everything that was said.
+/// A group without an active site, and the effects emitted so far.
 pub(crate) struct Scene {
     pub(crate) group: Group,
     pub(crate) now: i64,
@@ -112,7 +112,7 @@ pub(crate) fn hold(group: &mut Group) {
     group.status.planned_failover_hold = Some(groups::hold(RunId::new(Uuid::from_u128(77))));
 }
 
-/// `name` is lost.
+/// A report that the primary `name` is lost.
 pub(crate) fn loss(name: &str, cause: EmergencyCause, lease: LeaseSight) -> PrimaryLost {
     PrimaryLost {
         cause,
@@ -125,7 +125,7 @@ pub(crate) fn loss(name: &str, cause: EmergencyCause, lease: LeaseSight) -> Prim
     }
 }
 
-/// The loss is told under an id.
+/// The input that reports a loss under the run ID `id`.
 pub(crate) fn told(id: u128, lost: PrimaryLost) -> Input {
     let run_id = RunId::new(Uuid::from_u128(id));
     Input::Lost { run_id, lost }
@@ -155,7 +155,7 @@ pub(crate) fn stopped(proof: StopProof) -> Input {
     })
 }
 
-/// `pdx` has received everything and executed that much; `iad` is silent.
+/// A survey in which `pdx` has received everything and executed `executed`, and `iad` is unreachable.
 pub(crate) fn surveyed(executed: &str) -> Input {
     Input::Surveyed(Surveyed {
         sites: vec![

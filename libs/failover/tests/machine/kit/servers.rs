@@ -1,6 +1,6 @@
-//! What the servers of a healthy group answer, for the judgements on live evidence.
+//! Server responses of a healthy group, for the checks that use live evidence.
 
-use bloodraven_failover::judge::Answers;
+use bloodraven_failover::checks::judge::Answers;
 use bloodraven_types::emergency::{Consent, SurveyAnswer, SurveyedSite};
 use bloodraven_types::observation::{Channel, GtidMode, ServerObservation};
 use bloodraven_types::{ConfigDuration, SiteRole};
@@ -51,14 +51,14 @@ pub(crate) fn detached(name: &str) -> ServerObservation {
     }
 }
 
-/// `iad` leads, all others follow it.
+/// The responses when `iad` is the primary and all other sites replicate from it.
 pub(crate) fn healthy() -> Answers {
     let mut answers = followers();
     answers.insert(site(IAD), Ok(primary(IAD)));
     answers
 }
 
-/// The same with `iad` fenced, and `pdx`, which is pinned and read by itself, left out.
+/// Like `healthy`, with `iad` fenced and without `pdx`, which is read separately on a pinned session.
 pub(crate) fn fenced() -> Answers {
     let mut answers = followers();
     answers.insert(site(IAD), Ok(detached(IAD)));
@@ -73,17 +73,17 @@ fn followers() -> Answers {
         .collect()
 }
 
-/// The answer of a site.
+/// The response of a site.
 pub(crate) fn answer<'a>(answers: &'a mut Answers, name: &str) -> &'a mut ServerObservation {
     answers.get_mut(&site(name)).unwrap().as_mut().unwrap()
 }
 
-/// A site does not answer.
+/// Makes a site unreachable.
 pub(crate) fn silence(answers: &mut Answers, name: &str) {
     answers.insert(site(name), Err("connection refused".to_owned()));
 }
 
-/// What a site says in an emergency, and that its sidecar consents.
+/// A site's survey response in an emergency failover. A candidate's sidecar consents.
 pub(crate) fn surveyed(name: &str, executed: &str, received: &str) -> SurveyedSite {
     let (role, consent) = match name {
         FRA => (SiteRole::DisasterRecovery, Consent::NotNeeded),
@@ -114,7 +114,7 @@ pub(crate) fn surveyed(name: &str, executed: &str, received: &str) -> SurveyedSi
     }
 }
 
-/// A site that says nothing in an emergency.
+/// A site that is unreachable in an emergency failover's survey.
 pub(crate) fn unheard(name: &str) -> SurveyedSite {
     let detail = "no route".to_owned();
     SurveyedSite {

@@ -1,14 +1,14 @@
-//! A world: one group, a clock, and everything that has been said. Steps are applied as the status writer applies them.
+//! The test world: one group, a clock and all emitted effects. Steps are applied as the status writer applies them.
 
-use bloodraven_failover::claim::{Claim, holder};
+use bloodraven_failover::ownership::claim::{Claim, holder};
 use bloodraven_failover::planned::absence::{Manager, manager_seen};
 use bloodraven_failover::planned::stall;
 use bloodraven_failover::{Effect, Illegal, Input, LogLine, Step, Verdict, Write, asks_for_holds, commands, step};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::command::UnfenceSource;
+use bloodraven_types::enums::{OnCooldown, OnSyncTimeout};
 use bloodraven_types::fact::UnfenceObstacle;
 use bloodraven_types::group::PlannedFailoverHold;
-use bloodraven_types::words::{OnCooldown, OnSyncTimeout};
 use bloodraven_types::{
     Command, EventReason, Fact, Group, Outcome, Phase, PlannedFailover, Reason, ResourceVersion, RunId, RunRef,
     SiteName, Warning,
@@ -18,14 +18,14 @@ use uuid::Uuid;
 use super::groups::{self, PDX, at};
 use super::{Ending, facts};
 
-/// One group and what became of it.
+/// One group and the effects of the steps applied to it.
 #[derive(Clone)]
 pub(crate) struct World {
     pub(crate) group: Group,
-    /// Seconds since the tests' beginning.
+    /// Seconds since the start of the test.
     pub(crate) now: i64,
     pub(crate) effects: Vec<Effect>,
-    /// How many conditioned writes were made.
+    /// The number of conditional writes so far.
     pub(crate) writes: u32,
     ids: u128,
 }
@@ -53,7 +53,7 @@ impl World {
         Self::of(group)
     }
 
-    /// A run to `pdx` that has come as far as `phase`, on the way of a run that goes well, or back for `TargetLost`.
+    /// A run to `pdx` advanced to `phase` along the success path. `RollingBack` is reached through `TargetLost`.
     pub(crate) fn at_phase(phase: Phase) -> Self {
         let cached = matches!(phase, Phase::WaitingForDragonflySync | Phase::PromotingDragonfly);
         let mut world = if cached {
@@ -70,7 +70,7 @@ impl World {
         world
     }
 
-    /// A run that has left its source fenced, for that reason.
+    /// A run that left its source fenced because of `obstacle`.
     pub(crate) fn left_fenced(obstacle: UnfenceObstacle) -> Self {
         let mut world = Self::at_phase(Phase::RollingBack);
         world.tell(facts::unfence_failed(obstacle));
@@ -114,7 +114,7 @@ impl World {
         panic!("{phase} was not reached");
     }
 
-    /// Publishing is left in the same pass, so a crash is what makes it stand.
+    /// Stops write by write at `Publishing`. A run leaves that phase in the same pass, so only a crash makes it last.
     fn stop_at_publishing(&mut self) {
         let mut input = self.input_of(facts::published());
         while self.phase() != Phase::Publishing {
@@ -160,14 +160,14 @@ impl World {
         commands(&self.group)
     }
 
-    /// The one command of the record.
+    /// The record's only command.
     pub(crate) fn command(&self) -> Command {
         let commands = self.commands();
         assert_eq!(commands.len(), 1, "{commands:?}");
         commands[0].clone()
     }
 
-    /// The order to open the source again, which is the only one.
+    /// The record's only command, which must be an unfence.
     pub(crate) fn unfence(&self) -> UnfenceSource {
         let Command::Unfence(unfence) = self.command() else {
             panic!("{:?}", self.command())
@@ -175,7 +175,7 @@ impl World {
         unfence
     }
 
-    /// Why the run goes back.
+    /// The reason for the rollback.
     pub(crate) fn turned_back_for(&self) -> Reason {
         let rollback = self.run().rollback.as_ref();
         rollback.expect("the run goes back").reason
@@ -206,7 +206,7 @@ impl World {
         lines.collect()
     }
 
-    /// Why the claim was released, each time.
+    /// The reason for each release of the claim.
     pub(crate) fn released(&self) -> Vec<&'static str> {
         let released = self.effects.iter().filter_map(|effect| {
             let Effect::Released { why } = effect else { return None };
@@ -215,7 +215,7 @@ impl World {
         released.collect()
     }
 
-    /// The ends of runs, as the metric counts them.
+    /// The finished runs, as the metric counts them.
     pub(crate) fn counted(&self) -> Vec<(&str, Outcome)> {
         let ends = self.effects.iter().filter_map(|effect| {
             let Effect::Ended { target, outcome, .. } = effect else {
@@ -238,7 +238,7 @@ impl World {
         self.touch();
     }
 
-    /// The status cannot be written: what the status writer makes of an input whose write fails.
+    /// Handles an input as the status writer does when status writes fail.
     pub(crate) fn input_without_status(&mut self, input: Input) {
         let mut next = Some(input);
         while let Some(input) = next.take() {
@@ -265,7 +265,7 @@ impl World {
         }
     }
 
-    /// A fact comes again and again while the status cannot be written, until `seconds` have passed.
+    /// Redelivers `fact` once per second for `seconds` while status writes fail.
     pub(crate) fn stall_for(&mut self, fact: &Fact, seconds: i64) {
         let end = self.now + seconds;
         while self.now <= end {
@@ -274,7 +274,7 @@ impl World {
         }
     }
 
-    /// What is heard of the topology manager, once a second, for so long.
+    /// Reports the topology manager's state once per second for `seconds`.
     pub(crate) fn hear(&mut self, manager: Manager, seconds: i64) {
         for _ in 0..=seconds {
             match manager_seen(&self.group, manager, at(self.now)) {
@@ -285,7 +285,7 @@ impl World {
         }
     }
 
-    /// The message of the last Event of this reason.
+    /// The message of the last Event with this reason.
     pub(crate) fn event(&self, wanted: EventReason) -> &str {
         let found = self.events().into_iter().rev().find(|(reason, _)| *reason == wanted);
         found
@@ -297,12 +297,12 @@ impl World {
         self.events().iter().filter(|(reason, _)| *reason == wanted).count()
     }
 
-    /// Time passes.
+    /// Advances the clock.
     pub(crate) fn after(&mut self, seconds: i64) {
         self.now += seconds;
     }
 
-    /// Time passes, and the status writer looks.
+    /// Advances the clock and delivers a tick.
     pub(crate) fn tick_after(&mut self, seconds: i64) {
         self.after(seconds);
         self.tick();
@@ -312,13 +312,13 @@ impl World {
         self.input(Input::Tick).expect("a tick has a place everywhere");
     }
 
-    /// An administrator annotates the group, and admission tells it.
+    /// Annotates the group as an administrator would, and delivers the request.
     pub(crate) fn annotate(&mut self, value: &str) {
         self.write_request(value);
         self.input(self.request()).expect("a request has a place everywhere");
     }
 
-    /// An administrator annotates the group, and admission has not told it yet.
+    /// Annotates the group without delivering the request yet.
     pub(crate) fn write_request(&mut self, value: &str) {
         self.group
             .annotations
@@ -327,13 +327,13 @@ impl World {
         self.touch();
     }
 
-    /// The annotation is removed by hand.
+    /// Removes the request annotation by hand.
     pub(crate) fn remove_request(&mut self) {
         self.group.annotations.remove(PLANNED_FAILOVER);
         self.touch();
     }
 
-    /// What is told of the annotation that stands.
+    /// The input that admission sends for the current annotation.
     pub(crate) fn request(&self) -> Input {
         Input::Requested {
             run_id: RunId::new(Uuid::from_u128(0xA000 + self.ids)),
@@ -341,7 +341,7 @@ impl World {
         }
     }
 
-    /// A fact is told of the record as it stands.
+    /// Delivers a fact about the current run.
     pub(crate) fn tell(&mut self, fact: Fact) {
         let name = fact.name();
         let input = self.input_of(fact);
@@ -350,14 +350,14 @@ impl World {
         }
     }
 
-    /// One fact after the other.
+    /// Delivers the facts in order.
     pub(crate) fn tell_all<const N: usize>(&mut self, facts: [Fact; N]) {
         for fact in facts {
             self.tell(fact);
         }
     }
 
-    /// A fact that has no place in the record: nothing happens.
+    /// Asserts that the fact is rejected and changes nothing.
     pub(crate) fn no_place_for(&mut self, fact: Fact) {
         let before = (self.group.clone(), self.effects.len());
         let input = self.input_of(fact);
@@ -370,7 +370,7 @@ impl World {
         Input::from_fact(run_id, fact).unwrap()
     }
 
-    /// Takes an input in with everything that follows from it.
+    /// Handles an input and all its follow-up inputs.
     pub(crate) fn input(&mut self, input: Input) -> Result<(), Illegal> {
         let (mut next, mut writes) = (Some(input), 0);
         while let Some(input) = next.take() {
@@ -381,7 +381,8 @@ impl World {
         Ok(())
     }
 
-    /// Takes an input in as far as its first write, as a process does that is killed right after it. Gives what follows.
+    /// Handles an input up to its first write, like a process that is killed right afterwards, and returns the
+    /// follow-up input.
     pub(crate) fn one_write(&mut self, input: Input) -> Result<Option<Input>, Illegal> {
         let now = at(self.now);
         let mut read = self.group.clone();
@@ -402,7 +403,7 @@ impl World {
         }
     }
 
-    /// Takes a step in that was not made from an input.
+    /// Applies a step that was not produced by an input.
     pub(crate) fn take(&mut self, step: Step) {
         self.commit(&step);
         self.effects.extend(step.effects);
@@ -411,7 +412,7 @@ impl World {
         }
     }
 
-    /// The conditioned write, held against what every write of the machine keeps.
+    /// Applies the conditional write after checking the invariants of every write.
     fn commit(&mut self, step: &Step) {
         if let Write::Status(status) = &step.write {
             keeps_to_its_fields(&self.group, status);
@@ -426,15 +427,15 @@ impl World {
         self.group.resource_version = ResourceVersion::new((version + 1).to_string());
     }
 
-    /// A site disappears from the spec.
+    /// Removes a site from the spec.
     pub(crate) fn drop_site(&mut self, name: &str) {
         self.group.spec.sites.retain(|site| site.name != SiteName::new(name));
         self.touch();
     }
 }
 
-/// A status write moves the run on by one revision, and touches nothing that belongs to others. The acknowledgement of a hold
-/// leaves the run as it is.
+/// Asserts that a status write increments the run's revision by one and changes no field owned by others. Acknowledging
+/// a hold leaves the run unchanged.
 fn keeps_to_its_fields(before: &Group, after: &bloodraven_types::GroupStatus) {
     assert_eq!(after.sites, before.status.sites);
     assert_eq!(after.active_site, before.status.active_site);

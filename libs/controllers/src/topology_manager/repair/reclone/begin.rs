@@ -1,25 +1,25 @@
-//! The beginning of a reclone: what an administrator has asked for, judged by a live look and put on the record.
+//! Starts a reclone: validates the administrator's request against live probes and records it in the status.
 
 use std::collections::BTreeMap;
 
-use bloodraven_failover::reclone::{self as rule, Asked, Survey};
+use bloodraven_failover::repair::reclone::{self as rule, Asked, Survey};
 use bloodraven_ports::{Clock, Database, GroupStore, StoreError};
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::reclone::RecloneConsent;
 use bloodraven_types::{EventReason, Group, GroupKey, Reclone, RecloneRequest};
 
-use super::look;
+use super::survey_sites;
 use crate::common::step_context::StepContext;
 use crate::topology_manager::repair::{Blocked, take};
 
-/// How often the record may change while a reclone is put on it.
+/// How many write conflicts are tolerated while a reclone is being recorded.
 const ATTEMPTS: u32 = 10;
 
-/// Takes in what the group's annotation asks for, if it asks for anything. The annotation is removed before anything is given up:
-/// a request is carried out once at most.
+/// Handles the group's reclone annotation, if there is one. The annotation is removed before any data is discarded, so
+/// a request is executed at most once.
 ///
 /// # Errors
-/// Says what is in the way for the moment.
+/// [`Blocked`] with the reason that the reclone cannot start now.
 pub async fn begin<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
@@ -30,9 +30,9 @@ pub async fn begin<D: Database, S: GroupStore, C: Clock>(
         return Ok(());
     };
     let refuse = async |why: &str| {
-        answered(ctx, &group).await?;
-        let message = format!("{RECLONE_SITE}={value} is not carried out, and nothing was changed: {why}");
-        tracing::warn!(group = %group.key, detail = message, "a reclone was refused");
+        remove_request(ctx, &group).await?;
+        let message = format!("{RECLONE_SITE}={value} was rejected, and nothing was changed: {why}");
+        tracing::warn!(group = %group.key, detail = message, "reclone rejected");
         ctx.store.emit(&group, EventReason::RecloneRejected, &message).await;
         Ok(())
     };
@@ -42,15 +42,15 @@ pub async fn begin<D: Database, S: GroupStore, C: Clock>(
     };
     match rule::judge(&group, &request, owner) {
         Asked::Begin => {}
-        Asked::UnderWay => return answered(ctx, &group).await.map(drop),
+        Asked::UnderWay => return remove_request(ctx, &group).await.map(drop),
         Asked::Wait(why) => return Err(Blocked::Other(why)),
         Asked::Refuse(why) => return refuse(&why).await,
     }
-    let survey = match look(ctx, &group, &request.site).await {
-        Ok(survey) if survey.own.is_empty() || covers(&request, &survey) => survey,
+    let survey = match survey_sites(ctx, &group, &request.site).await {
+        Ok(survey) if survey.own.is_empty() || is_discard_confirmed(&request, &survey) => survey,
         Ok(survey) => {
             let why = format!(
-                "site \"{}\" holds {} transactions that the primary does not, which is not what was agreed to: {}",
+                "site \"{}\" has {} transactions that the primary lacks, and the request does not confirm discarding them: {}",
                 request.site,
                 survey.own.count(),
                 survey.own
@@ -59,30 +59,31 @@ pub async fn begin<D: Database, S: GroupStore, C: Clock>(
         }
         Err(why) => return refuse(&why).await,
     };
-    let mut group = answered(ctx, &group).await?;
+    let mut group = remove_request(ctx, &group).await?;
     let begun = rule::begun(&request, &survey, ctx.clock.now());
-    let message = told(&begun);
+    let message = request_message(&begun);
     if let Err(error) = put_on_record(ctx, &mut group, owner, (&request, &begun)).await {
         let message = format!(
-            "the reclone of site \"{}\" did not begin: {error}; ask again",
+            "the reclone of site \"{}\" did not start: {error}; request it again",
             request.site
         );
         ctx.store.emit(&group, EventReason::RecloneRejected, &message).await;
         return Err(error);
     }
-    tracing::warn!(group = %group.key, site = %request.site, detail = message, "a reclone was asked for");
+    tracing::warn!(group = %group.key, site = %request.site, detail = message, "reclone requested");
     ctx.store.emit(&group, EventReason::RecloneRequested, &message).await;
     Ok(())
 }
 
-/// Writes the reclone on the record in the same write as the claim, which is given back at once. `group` is what was read last.
+/// Records the reclone in the same write that takes the claim, then releases the claim. `group` is the last version
+/// read.
 async fn put_on_record<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &mut Group,
     owner: &str,
     (request, begun): (&RecloneRequest, &Reclone),
 ) -> Result<(), Blocked> {
-    let mut written_over = 0;
+    let mut conflicts = 0;
     loop {
         let taken = take(ctx, group, owner, &request.site, |mut status| {
             status.reclone = Some(Box::new(begun.clone()));
@@ -93,39 +94,41 @@ async fn put_on_record<D: Database, S: GroupStore, C: Clock>(
                 taken.release(ctx, |_| {}).await;
                 return Ok(());
             }
-            // The status changes every few seconds, and the object does not ask for it any more.
-            Err(Blocked::Store(StoreError::Conflict { .. })) if written_over < ATTEMPTS => written_over += 1,
+            // Retry here: the status changes every few seconds, and the annotation has already been removed.
+            Err(Blocked::Store(StoreError::Conflict { .. })) if conflicts < ATTEMPTS => conflicts += 1,
             Err(error) => return Err(error),
         }
         *group = ctx.store.get(&group.key).await?;
-        // The role may have moved to this very site.
+        // This site may have been promoted in the meantime.
         if !matches!(rule::judge(group, request, owner), Asked::Begin) {
-            return Err(Blocked::Other("the group has changed meanwhile".to_owned()));
+            return Err(Blocked::Other(
+                "the group changed while the request was being recorded".to_owned(),
+            ));
         }
     }
 }
 
-/// What is thrown away is what was agreed to.
-fn covers(request: &RecloneRequest, survey: &Survey) -> bool {
+/// Whether the request confirms discarding the site's errant transactions.
+fn is_discard_confirmed(request: &RecloneRequest, survey: &Survey) -> bool {
     match &request.consent {
         RecloneConsent::GtidPrefix(prefix) => survey.own.to_string().starts_with(prefix.as_str()),
         RecloneConsent::Group(_) => false,
     }
 }
 
-fn told(begun: &Reclone) -> String {
+fn request_message(begun: &Reclone) -> String {
     let site = &begun.site;
     match (begun.discarded_transaction_count, &begun.discarded_gtid) {
-        (0, _) => format!("the data of site \"{site}\" is replaced; it holds nothing of its own"),
+        (0, _) => format!("recloning site \"{site}\"; it has no errant transactions"),
         (count, Some(set)) => {
-            format!("the data of site \"{site}\" is replaced, and {count} transactions are lost with it: {set}")
+            format!("recloning site \"{site}\"; {count} transactions are lost with its data: {set}")
         }
-        (count, None) => format!("the data of site \"{site}\" is replaced, and {count} transactions are lost with it"),
+        (count, None) => format!("recloning site \"{site}\"; {count} transactions are lost with its data"),
     }
 }
 
-/// Removes the annotation; the object as it is then.
-async fn answered<D: Database, S: GroupStore, C: Clock>(
+/// Removes the reclone annotation and returns the updated group.
+async fn remove_request<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
 ) -> Result<Group, Blocked> {

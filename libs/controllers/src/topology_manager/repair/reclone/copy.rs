@@ -1,25 +1,25 @@
-//! The copy: a donor is chosen, the site is shut, and its server replaces its data.
+//! The clone step: chooses a donor, closes the site to applications, and starts `CLONE INSTANCE`.
 
 use std::pin::pin;
 use std::time::Duration;
 
-use bloodraven_failover::reclone::{self as rule, Survey};
+use bloodraven_failover::repair::reclone::{self as rule, Survey};
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource, ServerAddress};
-use bloodraven_types::words::ReclonePhase;
+use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::{Group, Reclone, SiteName};
 use futures::future::{Either, select};
 
-use super::{Advanced, look, record};
+use super::{Advanced, record, survey_sites};
 use crate::common::partial_transaction;
 use crate::common::step_context::StepContext;
 use crate::topology_manager::repair::{Blocked, Taken, address, take};
 
-/// How long a follower may take to have what the primary has; one that takes longer is passed over as a donor.
-const CAUGHT_UP: Duration = Duration::from_secs(2);
-/// A copy that cannot begin says so within this long.
-const FIRST_WORD: Duration = Duration::from_secs(2);
+/// How long a replica may take to catch up with the primary before it is skipped as a donor.
+const DONOR_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// A clone that cannot start fails within this time.
+const CLONE_START_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Begins a copy under the claim.
+/// Starts a clone under the claim.
 pub(super) async fn attempt<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -40,23 +40,24 @@ async fn copy<D: Database, S: GroupStore, C: Clock>(
     let group = taken.read(ctx).await?;
     let address = address(&group, &reclone.site)?;
     if reclone.phase == ReclonePhase::Cloning {
-        // The process that shut it for a copy may have ended before the copy began.
+        // The process that prepared the site for a clone may have exited before the clone started.
         fence_again(&mut ctx.sessions.checked(&address).await?).await;
     }
-    let survey = look(ctx, &group, &reclone.site).await.map_err(Blocked::Other)?;
+    let survey = survey_sites(ctx, &group, &reclone.site).await.map_err(Blocked::Other)?;
     if survey.server_uuid != reclone.server_uuid {
         return Err(Blocked::Other(format!(
-            "the site is server {} by now",
+            "the site is now a different server ({})",
             survey.server_uuid
         )));
     }
-    // What it alone holds was agreed to once, and does not grow unseen: before anything was given up it is the same set.
+    // The administrator agreed to discard a specific set of errant transactions. Until data has been discarded, that
+    // set must not have changed.
     if reclone.attempts == 0
         && !rule::is_given_up(&survey.own)
         && rule::count(&survey.own) != reclone.discarded_transaction_count
     {
         return Err(Blocked::Other(format!(
-            "the site alone holds another set by now: {}",
+            "the site's errant transactions have changed since the request: {}",
             survey.own
         )));
     }
@@ -67,7 +68,7 @@ async fn copy<D: Database, S: GroupStore, C: Clock>(
     let seen = session.observe().await?;
     if seen.server_uuid != reclone.server_uuid || seen.is_writable() {
         return Err(Blocked::Other(format!(
-            "site \"{}\" was opened or replaced meanwhile",
+            "site \"{}\" has been made writable or replaced since it was checked",
             reclone.site
         )));
     }
@@ -75,19 +76,19 @@ async fn copy<D: Database, S: GroupStore, C: Clock>(
         phase: ReclonePhase::Cloning,
         attempts: reclone.attempts.saturating_add(1),
         least_transaction_count: rule::count(&survey.primary),
-        message: format!("the data of site \"{donor}\" is copied"),
+        message: format!("cloning from site \"{donor}\""),
         donor: Some(donor),
         ..reclone.clone()
     };
-    let sent = send(ctx, taken, &mut session, (begun, &source)).await;
+    let sent = start_clone(ctx, taken, &mut session, (begun, &source)).await;
     if sent.is_err() {
         fence_again(&mut session).await;
     }
     sent
 }
 
-/// Shuts the site, says so on the record, and lets the copy begin.
-async fn send<D: Database, S: GroupStore, C: Clock>(
+/// Closes the site to applications, records the `Cloning` phase, and starts the clone.
+async fn start_clone<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     taken: &Taken<'_>,
     session: &mut D::Session,
@@ -98,23 +99,28 @@ async fn send<D: Database, S: GroupStore, C: Clock>(
     let executed = seen.gtid_executed.parse().unwrap_or_default();
     if !seen.is_shut_for_clone() || !rule::is_given_up(&executed) {
         return Err(Blocked::Other(
-            "the site does not read shut right after it was".to_owned(),
+            "the site is not in the expected state right after it was prepared for the clone".to_owned(),
         ));
     }
     let group = taken.read(ctx).await?;
     let (site, donor) = (begun.site.clone(), begun.donor.clone());
     record(ctx, &group, begun).await?;
     tracing::warn!(group = %group.key, %site, ?donor, "replacing the data of a site");
-    // No other program has a use for the server now, and its lock would be in the way of a process that ends the copy.
+    // No other controller needs the server now, and holding its lock would block a process that cancels the clone.
     session.release_authority().await?;
-    match select(pin!(session.clone_from(source)), pin!(ctx.clock.sleep(FIRST_WORD))).await {
+    match select(
+        pin!(session.clone_from(source)),
+        pin!(ctx.clock.sleep(CLONE_START_TIMEOUT)),
+    )
+    .await
+    {
         Either::Left((Err(error @ DatabaseError::Refused { .. }), _)) => Err(error.into()),
-        // The server has ended already, or is at it.
+        // The clone is running, or the server has already shut down to restart.
         Either::Left((Ok(()) | Err(_), _)) | Either::Right(((), _)) => Ok(()),
     }
 }
 
-/// The first follower that has all that the primary had a moment ago, else the primary.
+/// Chooses the donor: the first replica that has caught up with the primary's surveyed GTID set, or else the primary.
 async fn donor<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -125,20 +131,20 @@ async fn donor<D: Database, S: GroupStore, C: Clock>(
         let Some(site) = group.site(name) else { continue };
         let has_all = async {
             let mut session = ctx.sessions.checked(&ServerAddress::administrative(site)).await?;
-            let has_all = session.wait_for_executed(&wanted, CAUGHT_UP).await?;
+            let has_all = session.wait_for_executed(&wanted, DONOR_CATCH_UP_TIMEOUT).await?;
             ctx.sessions.put(session);
             Ok::<bool, DatabaseError>(has_all)
         };
         match has_all.await {
             Ok(true) => return Ok((name.clone(), partial_transaction::source(site))),
-            Ok(false) => tracing::debug!(site = %name, "too far behind to be copied"),
-            Err(error) => tracing::debug!(site = %name, %error, "not copied"),
+            Ok(false) => tracing::debug!(site = %name, "skipping a donor that is too far behind"),
+            Err(error) => tracing::debug!(site = %name, %error, "skipping a donor that cannot be checked"),
         }
     }
-    Err(Blocked::Other("no site with all data answers".to_owned()))
+    Err(Blocked::Other("no up-to-date donor is reachable".to_owned()))
 }
 
-/// A site that is not copied into is fenced in the usual way again. Where that fails, its sidecar fences it.
+/// Restores the normal fence on a site that is not being cloned into. If this fails, the sidecar fences the site.
 pub(super) async fn fence_again<S: DatabaseSession>(session: &mut S) {
     let fenced = async {
         session.take_authority().await?;
@@ -150,6 +156,6 @@ pub(super) async fn fence_again<S: DatabaseSession>(session: &mut S) {
         Ok::<(), DatabaseError>(())
     };
     if let Err(error) = fenced.await {
-        tracing::debug!(%error, "a site that was shut for a copy was not fenced again");
+        tracing::debug!(%error, "could not fence a site again after preparing it for a clone");
     }
 }

@@ -1,10 +1,10 @@
-//! The ends of a reclone: the site follows the primary, has become the primary, or the copy is given up.
+//! The outcomes of a reclone: the site replicates from the primary, has become the primary, or the reclone fails.
 
-use bloodraven_failover::claim::Claim;
-use bloodraven_failover::reclone::{self as rule, Progress};
+use bloodraven_failover::ownership::claim::Claim;
+use bloodraven_failover::repair::reclone::{self as rule, Progress};
 use bloodraven_ports::{Clock, Database, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::words::ReclonePhase;
 use bloodraven_types::{EventReason, Group, Reclone, SiteName};
 
 use super::copy::fence_again;
@@ -13,7 +13,7 @@ use crate::common::probe;
 use crate::common::step_context::StepContext;
 use crate::topology_manager::repair::{Blocked, take};
 
-/// The end for a site that is the primary by now. Its server is only looked at.
+/// Completes the reclone of a site that has become the primary. Its server is only probed, never changed.
 pub(super) async fn promoted<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -27,13 +27,13 @@ pub(super) async fn promoted<D: Database, S: GroupStore, C: Clock>(
     };
     let result = if has_copy {
         let message = format!(
-            "site \"{}\" has the data of \"{}\" and is the primary",
+            "site \"{}\" was cloned from \"{}\" and is the primary",
             site.name,
             donor_of(&reclone)
         );
         (ReclonePhase::Succeeded, message)
     } else {
-        let message = "the site is the primary by now, whose data is not replaced".to_owned();
+        let message = "the site has become the primary, and a primary is never recloned".to_owned();
         (ReclonePhase::Failed, message)
     };
     end(ctx, group, reclone, result).await
@@ -43,7 +43,7 @@ fn donor_of(reclone: &Reclone) -> &str {
     reclone.donor.as_ref().map_or("another site", |donor| donor.as_str())
 }
 
-/// The site follows the primary: that is the end. Convergence sees to it.
+/// Completes the reclone once the site replicates from the primary. Replica convergence sets up the replication.
 pub(super) async fn rejoin<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -65,19 +65,20 @@ pub(super) async fn rejoin<D: Database, S: GroupStore, C: Clock>(
         return Ok(Advanced::Waiting);
     }
     if !follows {
-        let why = "the site has its data and does not follow the primary";
+        let why = "the site was cloned but does not replicate from the primary";
         return give_up(ctx, group, owner, reclone, why).await;
     }
     let message = format!(
-        "site \"{}\" has the data of \"{}\" and follows the primary",
+        "site \"{}\" was cloned from \"{}\" and replicates from the primary",
         reclone.site,
         donor_of(&reclone)
     );
     end(ctx, group, reclone, (ReclonePhase::Succeeded, message)).await
 }
 
-/// Ends a copy that is still being made, and leaves the site fenced. That is done under the claim: a run may be about to open this very site.
-/// An automation hold may stand for days, and no run opens a site meanwhile.
+/// Fails the reclone: cancels a running clone and leaves the site fenced. This takes the claim, because a run may be
+/// about to make this site writable. During an automation hold no claim is needed: a hold can last for days, and no run
+/// makes a site writable meanwhile.
 pub(super) async fn give_up<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -89,13 +90,13 @@ pub(super) async fn give_up<D: Database, S: GroupStore, C: Clock>(
     let taken = match take(ctx, group, owner, &reclone.site, |status| status).await {
         Ok(taken) => taken,
         Err(Blocked::Owned(Claim::Held { .. })) => {
-            end_copy(ctx, group, &reclone).await?;
+            cancel_clone(ctx, group, &reclone).await?;
             return end(ctx, group, reclone, failed).await;
         }
         Err(blocked) => return Err(blocked),
     };
     let ended = async {
-        end_copy(ctx, group, &reclone).await?;
+        cancel_clone(ctx, group, &reclone).await?;
         let group = taken.read(ctx).await?;
         end(ctx, &group, reclone, failed).await
     };
@@ -104,8 +105,8 @@ pub(super) async fn give_up<D: Database, S: GroupStore, C: Clock>(
     ended
 }
 
-/// Ends the session that copies, and fences the site, unless an administrator or a program has opened it since.
-async fn end_copy<D: Database, S: GroupStore, C: Clock>(
+/// Kills the clone session and fences the site, unless an administrator or a controller has since made it writable.
+async fn cancel_clone<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     reclone: &Reclone,
@@ -122,7 +123,8 @@ async fn end_copy<D: Database, S: GroupStore, C: Clock>(
     if let Some(copying) = seen.clone_session {
         session.kill(copying).await?;
     }
-    // One that was shut for a copy that has ended has no full fence either, and lets no application in.
+    // A site that was prepared for a clone that is no longer running is not fully fenced, and still blocks
+    // applications.
     if !seen.serves_writes() {
         fence_again(&mut session).await;
     }
@@ -144,11 +146,11 @@ pub(super) async fn end<D: Database, S: GroupStore, C: Clock>(
     };
     record(ctx, group, ended).await?;
     if phase == ReclonePhase::Failed {
-        tracing::warn!(group = %group.key, %site, detail = message, "a reclone was given up");
-        let message = format!("the reclone of site \"{site}\" was given up: {message}");
+        tracing::warn!(group = %group.key, %site, detail = message, "reclone failed");
+        let message = format!("the reclone of site \"{site}\" failed: {message}");
         ctx.store.emit(group, EventReason::RecloneFailed, &message).await;
     } else {
-        tracing::info!(group = %group.key, %site, detail = message, "a reclone is complete");
+        tracing::info!(group = %group.key, %site, detail = message, "reclone complete");
         ctx.store.emit(group, EventReason::RecoveryComplete, &message).await;
     }
     Ok(Advanced::Ended(site))

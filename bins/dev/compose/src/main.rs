@@ -1,0 +1,110 @@
+//! bloodraven-compose: the helper services of `compose/compose.yaml`. Each subcommand is one service.
+//!
+//! ```text
+//! setup ─► etcd, API server, NATS, MySQL ─► prepare ─► sidecars ─► open ─► controllers, service ─► client
+//! ```
+
+mod authority;
+mod group;
+mod probe;
+mod service;
+mod setup;
+mod state;
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, bail};
+use bloodraven_lab::http_get;
+use clap::{Parser, Subcommand};
+use tokio::signal::unix::{SignalKind, signal};
+
+/// Helper services for Bloodraven's compose file.
+#[derive(Debug, Parser)]
+#[command(name = "bloodraven-compose", version)]
+struct Arguments {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Hold a site's network and PID namespaces while its servers restart.
+    Host,
+    /// Generate passwords, keys, certificates and configuration files, once, and distribute them to the services.
+    Setup(setup::Arguments),
+    /// Set up accounts, the guard and replication on the MySQL servers, once, and apply the manifests.
+    Prepare(group::Prepare),
+    /// Make the first site's server writable, once.
+    Open(group::Open),
+    /// Emulate a Kubernetes Service: route new connections to the pod that matches the selector.
+    Service(service::Arguments),
+    /// Exit with status 0 if a component or server reports that it is ready.
+    Ready {
+        /// The address of the admin endpoints.
+        #[arg(default_value = "127.0.0.1:8080")]
+        address: SocketAddr,
+        /// The HTTP path of the readiness check.
+        #[arg(long, default_value = "/readyz")]
+        path: String,
+        /// Check the API server in this kubeconfig file instead.
+        #[arg(long, conflicts_with_all = ["address", "path"])]
+        kubeconfig: Option<PathBuf>,
+    },
+}
+
+fn main() -> ExitCode {
+    // A release build would otherwise abort on panic, and leave a core dump that contains passwords and keys.
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report(panic);
+        std::process::exit(101);
+    }));
+    let arguments = Arguments::parse_from(probe::own_arguments(std::env::args_os()));
+    match run(arguments.verb) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(verb: Verb) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Runtime::new().context("starting the runtime")?;
+    match verb {
+        Verb::Host => runtime.block_on(host()),
+        Verb::Setup(arguments) => setup::run(&arguments),
+        Verb::Prepare(arguments) => runtime.block_on(group::prepare(&arguments)),
+        Verb::Open(arguments) => runtime.block_on(group::open(&arguments)),
+        Verb::Service(arguments) => runtime.block_on(service::run(&arguments)),
+        Verb::Ready {
+            kubeconfig: Some(kubeconfig),
+            ..
+        } => runtime.block_on(api_server_ready(&kubeconfig)),
+        Verb::Ready { address, path, .. } => runtime.block_on(ready(address, &path)),
+    }
+}
+
+async fn host() -> anyhow::Result<()> {
+    let mut terminate = signal(SignalKind::terminate()).context("listening for SIGTERM")?;
+    terminate.recv().await;
+    Ok(())
+}
+
+async fn ready(address: SocketAddr, path: &str) -> anyhow::Result<()> {
+    match http_get(address, path).await {
+        Some((200, _)) => Ok(()),
+        Some((status, body)) => bail!("{path} returned {status}: {}", body.trim()),
+        None => bail!("{address} is unreachable"),
+    }
+}
+
+async fn api_server_ready(kubeconfig: &Path) -> anyhow::Result<()> {
+    let client = bloodraven_lab::kube_client(kubeconfig).await?;
+    if !bloodraven_lab::kube_is_ready(&client).await {
+        bail!("the API server is not ready");
+    }
+    Ok(())
+}

@@ -1,0 +1,375 @@
+//! Generates the services' credentials and configuration. Each kind of service has its own volume; the user's
+//! credentials are written next to the compose file.
+//!
+//! ```text
+//! keys/state.json, keys/ca.* ─► out/control-plane, out/nats, out/controllers, out/sidecar-<site>, out/client ─► host/kubeconfig
+//! ```
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::path::PathBuf;
+
+use anyhow::Context;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bloodraven_lab::Account;
+use bloodraven_types::{GroupKey, names};
+use serde_json::json;
+
+use crate::authority::{Authority, Certified};
+use crate::probe;
+use crate::state::State;
+
+/// Where containers find the API server.
+const API_SERVER: &str = "https://kube-apiserver:6443";
+/// The namespace of the controllers' ServiceAccounts.
+const SYSTEM: &str = "bloodraven-system";
+/// The Secret with the caches' password.
+const CACHE_SECRET: &str = "orders-cache";
+/// The cluster administrator's identity.
+const ADMIN: &str = "admin";
+/// The sidecars' identity at the API server.
+const SIDECAR: &str = "bloodraven-sidecar";
+/// The identity that watches the pods of a Service.
+const SERVICE: &str = "service";
+/// The UID and GID of mysqld in the public image. The sidecar shares them so that it can read mysqld's files and kill
+/// it.
+const MYSQL_USER: u32 = 999;
+
+/// The options of `setup`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    /// The group's name.
+    #[arg(long, default_value = "orders")]
+    group: String,
+    /// The group's namespace.
+    #[arg(long, default_value = "default")]
+    namespace: String,
+    /// A site name. Can be repeated.
+    #[arg(long = "site", required = true)]
+    sites: Vec<String>,
+    /// The API server's URL, as seen from the host.
+    #[arg(long)]
+    server: String,
+    /// The NATS address as seen from the host, as host:port.
+    #[arg(long)]
+    nats: String,
+    /// The key directory, which only one-shot services mount.
+    #[arg(long, default_value = "/keys")]
+    keys: PathBuf,
+    /// The directory that holds one volume per kind of service.
+    #[arg(long, default_value = "/out")]
+    out: PathBuf,
+    /// The directory shared with the host.
+    #[arg(long, default_value = "/host")]
+    host: PathBuf,
+}
+
+/// The volume of one kind of service.
+struct Folder(PathBuf);
+
+/// The controllers' identities at the API server.
+fn controllers() -> [String; 8] {
+    names::CONTROLLERS.map(|name| format!("bloodraven-{name}"))
+}
+
+/// Generates all files.
+pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    let mut state = State::open(&arguments.keys)?;
+    let programs = controllers();
+    let identities = programs.iter().map(String::as_str).chain([SIDECAR, ADMIN, SERVICE]);
+    for identity in identities {
+        if !state.tokens.contains_key(identity) {
+            state
+                .tokens
+                .insert(identity.to_owned(), bloodraven_lab::random_hex(16)?);
+        }
+    }
+    state.write(&arguments.keys)?;
+    let authority = Authority::open(&arguments.keys)?;
+    let setup = Setup {
+        arguments,
+        state: &state,
+        authority: &authority,
+    };
+    setup.control_plane()?;
+    setup.nats()?;
+    setup.controllers()?;
+    for site in &arguments.sites {
+        setup.sidecar(site)?;
+    }
+    setup.caches()?;
+    setup.client()?;
+    setup.probe()?;
+    let administrator = setup.kubeconfig(ADMIN, API_SERVER)?;
+    bloodraven_lab::write_private(&arguments.keys.join("admin.kubeconfig"), administrator.as_bytes())?;
+    setup.host()?;
+    println!("keys, certificates and configuration are ready");
+    Ok(())
+}
+
+struct Setup<'a> {
+    arguments: &'a Arguments,
+    state: &'a State,
+    authority: &'a Authority,
+}
+
+impl Setup<'_> {
+    fn control_plane(&self) -> anyhow::Result<()> {
+        let folder = self.folder("control-plane")?;
+        let names = ["kube-apiserver", "localhost", "127.0.0.1", "kubernetes.default.svc"];
+        folder.write_certified("apiserver", &self.authority.certify(&names)?)?;
+        // This key signs pod tokens. No pods run here, but the API server requires it.
+        if !folder.0.join("service-accounts.crt").exists() {
+            folder.write_certified("service-accounts", &self.authority.certify(&["service-accounts"])?)?;
+        }
+        let tokens = self
+            .state
+            .tokens
+            .iter()
+            .map(|(identity, token)| token_line(identity, token));
+        folder.write("tokens.csv", &tokens.collect::<String>())?;
+        // For the server's own health check.
+        folder.write("kubeconfig", &self.kubeconfig(SERVICE, "https://127.0.0.1:6443")?)
+    }
+
+    fn nats(&self) -> anyhow::Result<()> {
+        let user = |account: &Account| format!("{{ user: \"{}\", password: \"{}\" }}", account.user, account.password);
+        let credentials = &self.state.credentials;
+        let text = format!(
+            "accounts {{\n  $SYS {{ users: [ {} ] }}\n  BLOODRAVEN {{ jetstream: enabled, users: [ {} ] }}\n}}\n",
+            user(&credentials.nats_system),
+            user(&credentials.nats)
+        );
+        let folder = self.folder("nats")?;
+        folder.write("accounts.conf", &text)?;
+        // Without route authentication, any client could join as a server and bypass the accounts.
+        let Account { user: name, password } = &credentials.nats_system;
+        let routes = [1, 2, 3].map(|number| format!("\"nats-route://{name}:{password}@nats-{number}:6222\""));
+        let login = user(&credentials.nats_system);
+        folder.write(
+            "routes.conf",
+            &format!("authorization {login}\nroutes: [ {} ]\n", routes.join(", ")),
+        )
+    }
+
+    fn controllers(&self) -> anyhow::Result<()> {
+        let folder = self.folder("controllers")?;
+        for program in controllers() {
+            folder.write(
+                &format!("{program}.kubeconfig"),
+                &self.kubeconfig(&program, API_SERVER)?,
+            )?;
+        }
+        let credentials = &self.state.credentials;
+        folder.write("nats-password", &credentials.nats.password)?;
+        folder.write("mysql-password", &credentials.bloodraven.password)?;
+        folder.write("replication-password", &credentials.replication.password)?;
+        folder.write("ca.crt", &self.authority.certificate)?;
+        folder.write_certified("controller", &self.authority.certify(&[names::CONTROLLER_CERTIFICATE])?)
+    }
+
+    fn sidecar(&self, site: &str) -> anyhow::Result<()> {
+        let Arguments { group, namespace, .. } = self.arguments;
+        let folder = self.folder(&format!("sidecar-{site}"))?;
+        let name = names::sidecar_certificate(&GroupKey::new(namespace, group), &site.into());
+        folder.write_certified("sidecar", &self.authority.certify(&[&name])?)?;
+        folder.write("ca.crt", &self.authority.certificate)?;
+        folder.write("kubeconfig", &self.kubeconfig(SIDECAR, API_SERVER)?)?;
+        folder.write("mysql-password", &self.state.credentials.fence.password)?;
+        // The sidecar persists its promises in this directory.
+        let own = folder.0.join("state");
+        fs::create_dir_all(&own).with_context(|| format!("creating {}", own.display()))?;
+        chown(&own, Some(MYSQL_USER), Some(MYSQL_USER))
+            .with_context(|| format!("changing the owner of {}", own.display()))
+    }
+
+    /// Writes the Valkey and Dragonfly configuration, and the Secret from which the controllers read the password.
+    fn caches(&self) -> anyhow::Result<()> {
+        let password = &self.state.credentials.valkey.password;
+        let folder = self.folder("caches")?;
+        // A master that restarted empty would erase its replicas' data. Valkey therefore persists to disk, and
+        // Dragonfly replicas refuse a restarted master.
+        let valkey = format!("protected-mode no\nappendonly yes\nrequirepass {password}\nprimaryauth {password}\n");
+        folder.write("valkey.conf", &valkey)?;
+        folder.write(
+            "dragonfly.flags",
+            &format!("--requirepass={password}\n--masterauth={password}\n--break_replication_on_master_restart=true\n--dbfilename=dump\n"),
+        )?;
+        let secret = json!({
+            "apiVersion": "v1",
+            "kind": "Secret",
+            "metadata": { "name": CACHE_SECRET, "namespace": self.arguments.namespace },
+            "stringData": { "password": password },
+        });
+        let folder = self.arguments.keys.join("manifests");
+        fs::create_dir_all(&folder).with_context(|| format!("creating {}", folder.display()))?;
+        let text = secret.to_string();
+        bloodraven_lab::write_private(&folder.join("caches.yaml"), text.as_bytes())?;
+        Ok(())
+    }
+
+    fn client(&self) -> anyhow::Result<()> {
+        let folder = self.folder("client")?;
+        folder.write("mysql-password", &self.state.credentials.app.password)?;
+        folder.write("kubeconfig", &self.kubeconfig(SERVICE, API_SERVER)?)
+    }
+
+    /// Installs the health check binary for images that have none.
+    fn probe(&self) -> anyhow::Result<()> {
+        let folder = self.folder("probe")?;
+        for (name, from) in probe::files()? {
+            let content = fs::read(&from).with_context(|| format!("reading {}", from.display()))?;
+            folder.put(&name, &content, 0o555)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the user's credentials, readable only by the owner of the host directory.
+    fn host(&self) -> anyhow::Result<()> {
+        let folder = &self.arguments.host;
+        let owner = fs::metadata(folder).with_context(|| format!("reading the owner of {}", folder.display()))?;
+        let nats = &self.state.credentials.nats;
+        let url = format!("nats://{}:{}@{}\n", nats.user, nats.password, self.arguments.nats);
+        for (name, text) in [
+            ("kubeconfig", self.kubeconfig(ADMIN, &self.arguments.server)?),
+            ("nats-url", url),
+        ] {
+            let path = folder.join(name);
+            bloodraven_lab::write_private(&path, text.as_bytes())?;
+            chown(&path, Some(owner.uid()), Some(owner.gid()))
+                .with_context(|| format!("changing the owner of {}", path.display()))?;
+        }
+        Ok(())
+    }
+
+    fn kubeconfig(&self, identity: &str, server: &str) -> anyhow::Result<String> {
+        let token = self
+            .state
+            .tokens
+            .get(identity)
+            .with_context(|| format!("{identity} has no token"))?;
+        let authority = STANDARD.encode(&self.authority.certificate);
+        let namespace = &self.arguments.namespace;
+        let content = json!({
+            "apiVersion": "v1",
+            "kind": "Config",
+            "clusters": [{"name": "compose", "cluster": {"server": server, "certificate-authority-data": authority}}],
+            "users": [{"name": identity, "user": {"token": token}}],
+            "contexts": [{"name": "compose", "context": {"cluster": "compose", "user": identity, "namespace": namespace}}],
+            "current-context": "compose",
+        });
+        Ok(format!("{content:#}\n"))
+    }
+
+    fn folder(&self, name: &str) -> anyhow::Result<Folder> {
+        let path = self.arguments.out.join(name);
+        fs::create_dir_all(&path).with_context(|| format!("creating {}", path.display()))?;
+        Ok(Folder(path))
+    }
+}
+
+impl Folder {
+    /// Writes a file atomically. It is world-readable, because only its consumers mount the volume.
+    fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
+        self.put(name, text.as_bytes(), 0o444)
+    }
+
+    fn put(&self, name: &str, content: &[u8], mode: u32) -> anyhow::Result<()> {
+        let path = self.0.join(name);
+        bloodraven_lab::write_private(&path, content)?;
+        fs::set_permissions(&path, Permissions::from_mode(mode))
+            .with_context(|| format!("setting the mode of {}", path.display()))
+    }
+
+    fn write_certified(&self, name: &str, certified: &Certified) -> anyhow::Result<()> {
+        self.write(&format!("{name}.key"), &certified.key)?;
+        self.write(&format!("{name}.crt"), &certified.certificate)
+    }
+}
+
+/// Formats a line of the API server's token file. A token with a ServiceAccount's user name has its permissions.
+fn token_line(identity: &str, token: &str) -> String {
+    if identity == ADMIN {
+        return format!("{token},{ADMIN},{ADMIN},\"system:masters\"\n");
+    }
+    let groups = format!("system:serviceaccounts,system:serviceaccounts:{SYSTEM}");
+    format!("{token},system:serviceaccount:{SYSTEM}:{identity},{identity},\"{groups}\"\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use clap::Parser;
+
+    use super::{Arguments, run, token_line};
+    use crate::state::State;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        arguments: Arguments,
+    }
+
+    fn arguments(folder: &Path) -> Arguments {
+        let path = |name: &str| folder.join(name).display().to_string();
+        let line = [
+            "setup",
+            "--site",
+            "iad",
+            "--site",
+            "pdx",
+            "--server",
+            "https://127.0.0.1:1",
+            "--nats",
+            "127.0.0.1:2",
+            "--keys",
+            &path("keys"),
+            "--out",
+            &path("out"),
+            "--host",
+            &path("host"),
+        ];
+        Line::parse_from(line).arguments
+    }
+
+    /// A second start keeps the passwords, tokens and CA, and renews the certificates.
+    #[test]
+    fn secrets_stay() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in ["keys", "host"] {
+            std::fs::create_dir(folder.path().join(name)).unwrap();
+        }
+        let arguments = arguments(folder.path());
+        let read = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
+        // `chown` requires root, which the container has.
+        if run(&arguments).is_err() {
+            println!("skipped: chown requires root");
+            return;
+        }
+        let kept = [
+            "host/kubeconfig",
+            "out/client/mysql-password",
+            "out/control-plane/tokens.csv",
+            "out/controllers/ca.crt",
+        ];
+        let before = kept.map(read);
+        let certificate = read("out/sidecar-iad/sidecar.crt");
+        run(&arguments).unwrap();
+        assert_eq!(before, kept.map(read));
+        assert_ne!(certificate, read("out/sidecar-iad/sidecar.crt"));
+        assert!(State::read(&folder.path().join("keys")).is_ok());
+    }
+
+    /// Each controller has its ServiceAccount's user name, so that the RBAC manifests apply to it.
+    #[test]
+    fn programs_are_service_accounts() {
+        let line = token_line("bloodraven-fencer", "t");
+        assert!(
+            line.starts_with("t,system:serviceaccount:bloodraven-system:bloodraven-fencer,"),
+            "{line}"
+        );
+        assert!(token_line("admin", "t").contains("system:masters"));
+    }
+}

@@ -1,0 +1,174 @@
+//! Runs kubectl and helm as an administrator would.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use bloodraven_tasks::Workspace;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+/// An administrator's client for a cluster, using the charts in the checkout.
+#[derive(Clone, Debug)]
+pub(super) struct Client {
+    kubeconfig: PathBuf,
+    kubectl: PathBuf,
+    helm: PathBuf,
+    charts: PathBuf,
+    pub(super) namespace: String,
+}
+
+impl Client {
+    /// # Errors
+    /// When kubectl or helm is not installed.
+    pub(super) fn new(workspace: &Workspace, kubeconfig: &Path) -> anyhow::Result<Self> {
+        let [helm, _] = bloodraven_server_binaries::helm_binaries()?;
+        Ok(Self {
+            kubeconfig: kubeconfig.to_path_buf(),
+            kubectl: bloodraven_server_binaries::kubectl()?,
+            helm,
+            charts: workspace.path("k8s/charts"),
+            namespace: "bloodraven-test".to_owned(),
+        })
+    }
+
+    /// Runs kubectl in the test namespace and returns its standard output.
+    ///
+    /// # Errors
+    /// Fails if kubectl fails. The error includes its standard error.
+    pub(super) fn kubectl(&self, arguments: &[&str]) -> anyhow::Result<String> {
+        capture_stdout(self.command(&self.kubectl).args(arguments))
+    }
+
+    /// Runs kubectl and returns its standard error, which includes API server warnings.
+    ///
+    /// # Errors
+    /// When kubectl cannot be started.
+    pub(super) fn warnings(&self, arguments: &[&str]) -> anyhow::Result<String> {
+        let output = self.command(&self.kubectl).args(arguments).output();
+        let output = output.context("running kubectl")?;
+        Ok(String::from_utf8_lossy(&output.stderr).into_owned())
+    }
+
+    /// Applies objects.
+    ///
+    /// # Errors
+    /// When the API server refuses one.
+    pub(super) fn apply(&self, objects: &serde_json::Value) -> anyhow::Result<()> {
+        use std::io::Write;
+        let mut command = self.command(&self.kubectl);
+        command
+            .args(["apply", "--filename=-"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null());
+        let mut child = command.spawn().context("starting kubectl")?;
+        let mut input = child.stdin.take().context("writing to kubectl")?;
+        input
+            .write_all(objects.to_string().as_bytes())
+            .context("writing to kubectl")?;
+        drop(input);
+        let status = child.wait().context("waiting for kubectl")?;
+        if !status.success() {
+            bail!("kubectl apply failed with {status}");
+        }
+        Ok(())
+    }
+
+    /// Installs or upgrades a release of one of our charts.
+    ///
+    /// # Errors
+    /// When helm or the API server refuses it.
+    pub(super) fn install(&self, release: &str, chart: &str, values: &[String]) -> anyhow::Result<()> {
+        let mut command = self.command(&self.helm);
+        command
+            .args(["upgrade", "--install", release])
+            .arg(self.charts.join(chart));
+        command.arg("--create-namespace");
+        for value in values {
+            command.args(["--set-string", value]);
+        }
+        capture_stdout(&mut command).map(drop)
+    }
+
+    /// Uninstalls a release and waits until its objects are gone.
+    ///
+    /// # Errors
+    /// When helm fails.
+    pub(super) fn uninstall(&self, release: &str) -> anyhow::Result<()> {
+        capture_stdout(
+            self.command(&self.helm)
+                .args(["uninstall", release, "--wait", "--timeout=3m"]),
+        )
+        .map(drop)
+    }
+
+    /// Polls kubectl until its output satisfies `condition`.
+    ///
+    /// # Errors
+    /// Fails after `limit`. The error includes the last output.
+    pub(super) fn wait_until(
+        &self,
+        what: &str,
+        limit: Duration,
+        arguments: &[&str],
+        condition: impl Fn(&str) -> bool,
+    ) -> anyhow::Result<String> {
+        let started = Instant::now();
+        loop {
+            let answer = self.kubectl(arguments);
+            if let Ok(answer) = &answer
+                && condition(answer)
+            {
+                return Ok(answer.clone());
+            }
+            if started.elapsed() > limit {
+                let last = answer.unwrap_or_else(|error| format!("{error:#}"));
+                bail!(
+                    "timed out waiting for {what} after {} s; last output: {last}\n{}",
+                    limit.as_secs(),
+                    self.diagnostics()
+                );
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Returns the pods and the latest Warning Events, for error messages.
+    pub(super) fn diagnostics(&self) -> String {
+        let pods = self.kubectl(&["get", "pods", "-o=wide"]).unwrap_or_default();
+        let events = self
+            .kubectl(&[
+                "get",
+                "events",
+                "--field-selector=type=Warning",
+                "--sort-by=.lastTimestamp",
+            ])
+            .unwrap_or_default();
+        format!("{pods}\n{}", bloodraven_server_binaries::files::last_lines(&events, 15))
+    }
+
+    fn command(&self, program: &Path) -> Command {
+        let mut command = Command::new(program);
+        command
+            .env("KUBECONFIG", &self.kubeconfig)
+            .args(["--namespace", &self.namespace]);
+        command
+    }
+}
+
+fn capture_stdout(command: &mut Command) -> anyhow::Result<String> {
+    let Output { status, stdout, stderr } = command
+        .stdin(Stdio::null())
+        .output()
+        .with_context(|| format!("starting {command:?}"))?;
+    if !status.success() {
+        let words: Vec<_> = command.get_args().take(6).map(|word| word.to_string_lossy()).collect();
+        bail!(
+            "{} failed: {}",
+            words.join(" "),
+            String::from_utf8_lossy(&stderr).trim()
+        );
+    }
+    Ok(String::from_utf8_lossy(&stdout).into_owned())
+}

@@ -1,0 +1,146 @@
+//! The images that the charts' pods run.
+
+use std::os::unix::fs::symlink;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, bail};
+use bloodraven_server_binaries::{files, run, static_shell};
+use bloodraven_tasks::Workspace;
+
+use super::node::Node;
+
+/// The MySQL image of `cargo xtask images --from-packages`.
+const MYSQL: &str = "mysql:9.7";
+/// The same image with a shell, which the public image has and the chart needs.
+const MYSQL_WITH_SHELL: &str = "bloodraven-cluster/mysql:9.7";
+/// The commands that the chart's scripts call.
+const COMMANDS: [&str; 4] = ["cat", "rm", "sh", "sleep"];
+
+/// Image references. `None` selects the chart's default.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Images {
+    /// The image with all Bloodraven binaries.
+    pub(super) bloodraven: Option<String>,
+    pub(super) mysql: Option<String>,
+    pub(super) nats: Option<String>,
+}
+
+impl Images {
+    /// Returns the images that `cargo xtask images --from-packages` builds.
+    ///
+    /// # Errors
+    /// When one is missing.
+    pub(super) fn built(workspace: &Workspace, bloodraven: &str) -> anyhow::Result<Self> {
+        let images = [bloodraven, "nats:2", MYSQL];
+        let inspected = run(
+            "cluster",
+            Command::new("docker")
+                .args(["image", "inspect", "--format=."])
+                .args(images),
+        );
+        inspected.context("the images are missing; build them with: cargo xtask images --from-packages")?;
+        let has_shell = Command::new("docker")
+            .args([
+                "run",
+                "--rm",
+                "--network=none",
+                "--entrypoint=/bin/sh",
+                MYSQL,
+                "-c",
+                "true",
+            ])
+            .stderr(Stdio::null())
+            .status();
+        let mysql = if has_shell.context("starting docker")?.success() {
+            MYSQL
+        } else {
+            add_shell(workspace)?;
+            MYSQL_WITH_SHELL
+        };
+        let [bloodraven, nats, _] = images.map(str::to_owned);
+        Ok(Self {
+            bloodraven: Some(bloodraven),
+            mysql: Some(mysql.to_owned()),
+            nats: Some(nats),
+        })
+    }
+
+    /// Loads the images into the node, which has no registry access.
+    ///
+    /// # Errors
+    /// When docker or the node fails.
+    pub(super) fn load(&self, node: &Node) -> anyhow::Result<()> {
+        let images = [&self.bloodraven, &self.mysql, &self.nats];
+        let mut save = Command::new("docker")
+            .args(["image", "save"])
+            .args(images.into_iter().flatten())
+            .stdout(Stdio::piped())
+            .spawn()
+            .context("starting docker image save")?;
+        let archive = save.stdout.take().context("reading the images")?;
+        let loaded = node.load_image(archive.into());
+        if !save.wait().context("waiting for docker")?.success() {
+            bail!("docker image save failed");
+        }
+        loaded
+    }
+}
+
+/// Builds a variant of the MySQL image with a shell. Docker's build cache makes later calls fast.
+fn add_shell(workspace: &Workspace) -> anyhow::Result<()> {
+    let context = workspace.programs().with_file_name("cluster-shell");
+    files::remove_all(&context)?;
+    let programs = context.join("bin");
+    files::create_dir(&programs)?;
+    std::fs::copy(static_shell()?, programs.join("busybox")).context("copying the shell")?;
+    for command in COMMANDS {
+        symlink("busybox", programs.join(command)).with_context(|| format!("linking {command}"))?;
+    }
+    files::write_private(
+        &context.join("Dockerfile"),
+        format!("FROM {MYSQL}\nCOPY bin/ /usr/bin/\n").as_bytes(),
+    )?;
+    // Use the legacy builder, which needs no Docker plugin.
+    let mut build = Command::new("docker");
+    build
+        .env("DOCKER_BUILDKIT", "0")
+        .args(["build", "--quiet", "--tag", MYSQL_WITH_SHELL])
+        .arg(&context);
+    run("cluster", &mut build)?;
+    Ok(files::remove_all(&context)?)
+}
+
+/// Returns the Helm values `<key>.repository` and `<key>.tag`.
+pub(super) fn value(key: &str, image: Option<&String>) -> Vec<String> {
+    let Some(image) = image else { return Vec::new() };
+    // A registry's port has a colon too.
+    let (repository, tag) = match image.rsplit_once(':') {
+        Some((repository, tag)) if !tag.contains('/') => (repository, tag),
+        Some(_) | None => (image.as_str(), "latest"),
+    };
+    vec![format!("{key}.repository={repository}"), format!("{key}.tag={tag}")]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::value;
+
+    /// An image reference is split into repository and tag, even if its registry has a port.
+    #[test]
+    fn images_fall_into_repository_and_tag() {
+        let split = |image: &str| value("image", Some(&image.to_owned()));
+        assert_eq!(
+            split("bloodraven:dev"),
+            ["image.repository=bloodraven", "image.tag=dev"]
+        );
+        assert_eq!(
+            split("host:5000/a/b:1"),
+            ["image.repository=host:5000/a/b", "image.tag=1"]
+        );
+        assert_eq!(
+            split("host:5000/a/b"),
+            ["image.repository=host:5000/a/b", "image.tag=latest"]
+        );
+        assert!(value("image", None).is_empty());
+    }
+}

@@ -1,0 +1,71 @@
+//! `cargo xtask cluster`: runs both Helm charts on a real Kubernetes cluster, by default a local one.
+
+mod client;
+mod images;
+mod node;
+mod test;
+mod writer;
+
+use anyhow::bail;
+use bloodraven_tasks::pulse::Pulse;
+use bloodraven_tasks::{Workspace, cli};
+
+use client::Client;
+use images::Images;
+use node::Node;
+
+/// Runs a `cluster` subcommand.
+pub(crate) fn run(workspace: &Workspace, verb: &cli::Cluster) -> anyhow::Result<()> {
+    match verb {
+        cli::Cluster::Up { name, image } => {
+            let (node, _) = up(workspace, name, image)?;
+            print_usage_hints(&node, name);
+            Ok(())
+        }
+        cli::Cluster::Down { name } => {
+            Node::attach(name)?.down()?;
+            println!("cluster {name} is down");
+            Ok(())
+        }
+        cli::Cluster::Test(options) => run_test(workspace, options),
+        cli::Cluster::Node { name } => node::enter(name),
+        cli::Cluster::Inside { name } => node::inside(name),
+    }
+}
+
+fn up(workspace: &Workspace, name: &str, image: &str) -> anyhow::Result<(Node, Images)> {
+    let _pulse = Pulse::begin("starting the node");
+    let images = Images::built(workspace, image)?;
+    let node = Node::up(name)?;
+    if let Err(error) = images.load(&node) {
+        node.down()?;
+        return Err(error);
+    }
+    Ok((node, images))
+}
+
+fn print_usage_hints(node: &Node, name: &str) {
+    println!("export KUBECONFIG={}", node.kubeconfig().display());
+    println!("stop it with: cargo xtask cluster down --name {name}");
+}
+
+fn run_test(workspace: &Workspace, options: &cli::ClusterTest) -> anyhow::Result<()> {
+    if let Some(kubeconfig) = &options.kubeconfig {
+        if !kubeconfig.is_file() {
+            bail!("kubeconfig file {} not found", kubeconfig.display());
+        }
+        let images = Images {
+            bloodraven: Some(options.image.clone()),
+            ..Images::default()
+        };
+        return test::run(&Client::new(workspace, kubeconfig)?, &images);
+    }
+    let (node, images) = up(workspace, &options.name, &options.image)?;
+    let outcome = test::run(&Client::new(workspace, &node.kubeconfig())?, &images);
+    if options.keep {
+        print_usage_hints(&node, &options.name);
+        return outcome;
+    }
+    let down = node.down();
+    outcome.and(down)
+}

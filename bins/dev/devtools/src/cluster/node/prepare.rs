@@ -1,0 +1,85 @@
+//! Creates the files that a node needs to start: configuration, certificates and the pause image.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Context;
+use bloodraven_server_binaries::{files, run};
+
+use super::configuration::{self, PAUSE_IMAGE};
+use super::{Layout, PART, VOLUMES};
+
+/// The mount points in the node's root.
+const MOUNT_POINTS: [&str; 9] = ["proc", "sys", "dev", "run", "tmp", "root", "var", "opt/kube", "machine"];
+/// Links that Debian's base system has.
+const LINKS: [(&str, &str); 4] = [
+    ("usr/bin", "bin"),
+    ("usr/sbin", "sbin"),
+    ("usr/lib", "lib"),
+    ("usr/lib64", "lib64"),
+];
+
+/// Writes the node's files and returns the administrator's token.
+pub(super) fn prepare(layout: &Layout) -> anyhow::Result<String> {
+    let own = layout.own_files();
+    for folder in MOUNT_POINTS {
+        files::create_dir(&own.join(folder))?;
+    }
+    for folder in ["root", "work", "var/log"] {
+        files::create_dir(&layout.dir.join(folder))?;
+    }
+    for (target, link) in LINKS {
+        symlink(target, own.join(link)).with_context(|| format!("linking {link}"))?;
+    }
+    symlink("/run", layout.var().join("run")).context("linking var/run")?;
+    for number in 0..VOLUMES {
+        let folder = configuration::VOLUMES.trim_start_matches("/var/");
+        let folder = layout.var().join(folder).join(number.to_string());
+        files::create_dir(&folder)?;
+        // Containers run as several users.
+        set_mode(&folder, 0o777)?;
+    }
+    let token = run(PART, Command::new("openssl").args(["rand", "-hex", "16"]))?
+        .trim()
+        .to_owned();
+    for (path, content) in configuration::files(&token) {
+        let path = own.join(path);
+        files::create_dir(path.parent().unwrap_or(&own))?;
+        files::write_private(&path, content.as_bytes())?;
+    }
+    bloodraven_lab::make_kube_certificates(&own.join("etc/kubernetes"))?;
+    Ok(token)
+}
+
+/// Builds the archive of the pause image, whose only process reaps orphans.
+pub(super) fn pause_image(layout: &Layout) -> anyhow::Result<PathBuf> {
+    let dir = layout.dir.join("pause");
+    files::create_dir(&dir)?;
+    let pack = |archive: &str, from: &Path, content: &[&str]| {
+        let mut tar = Command::new("tar");
+        tar.args(["--create", "--owner=0", "--group=0", "--file"])
+            .arg(dir.join(archive));
+        run(PART, tar.arg("--directory").arg(from).args(content))
+    };
+    pack("layer.tar", &layout.tree.join("usr/bin"), &["catatonit"])?;
+    let sum = run(PART, Command::new("sha256sum").arg(dir.join("layer.tar")))?;
+    let sum = sum.split(' ').next().unwrap_or_default();
+    let image = serde_json::json!({
+        "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },
+        "os": "linux",
+        "config": { "Entrypoint": ["/catatonit", "-P"], "User": "65535:65535" },
+        "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{sum}")] },
+    });
+    let manifest = serde_json::json!([{ "Config": "config.json", "RepoTags": [PAUSE_IMAGE], "Layers": ["layer.tar"] }]);
+    files::write_private(&dir.join("config.json"), image.to_string().as_bytes())?;
+    files::write_private(&dir.join("manifest.json"), manifest.to_string().as_bytes())?;
+    pack("image.tar", &dir, &["manifest.json", "config.json", "layer.tar"])?;
+    Ok(dir.join("image.tar"))
+}
+
+fn set_mode(path: &Path, mode: u32) -> anyhow::Result<()> {
+    let doing = || format!("setting the mode of {}", path.display());
+    fs::set_permissions(path, fs::Permissions::from_mode(mode)).with_context(doing)
+}

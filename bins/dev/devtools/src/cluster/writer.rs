@@ -1,0 +1,102 @@
+//! A test application in a pod that writes through the primary's Service, and the verification of its writes.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use serde_json::json;
+
+use super::client::Client;
+
+const POD: &str = "writer";
+/// Inserts each number, retrying until the write is acknowledged, and then prints it. Retries are idempotent.
+const SCRIPT: &str = r#"
+number=0
+while :; do
+    number=$((number + 1))
+    until mysql --no-defaults --connect-timeout=2 --ssl-mode=REQUIRED --host="$HOST" --user=app --password="$PASSWORD" app \
+        --execute="CREATE TABLE IF NOT EXISTS written (number INT PRIMARY KEY); INSERT IGNORE INTO written VALUES ($number)" 2>/dev/null
+    do
+        sleep 0.1
+    done
+    echo "$number"
+done
+"#;
+/// How long to wait for acknowledged writes, including during a failover.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// The application.
+pub(super) struct Writer<'a> {
+    client: &'a Client,
+    service: String,
+}
+
+impl<'a> Writer<'a> {
+    /// Starts the writer for a group, using the group's MySQL image.
+    pub(super) fn start(client: &'a Client, group: &str) -> anyhow::Result<Self> {
+        let image = client.kubectl(&[
+            "get",
+            "pods",
+            &format!("--selector=app.kubernetes.io/name=mysql,app.kubernetes.io/instance={group}"),
+            "-o=jsonpath={.items[0].spec.containers[?(@.name=='mysql')].image}",
+        ])?;
+        let service = format!("mysql-{group}-primary");
+        let password = json!({ "secretKeyRef": { "name": format!("mysql-{group}-accounts"), "key": "app-password" } });
+        client.apply(&json!({
+            "apiVersion": "v1",
+            "kind": "Pod",
+            "metadata": { "name": POD },
+            "spec": {
+                "terminationGracePeriodSeconds": 0,
+                "containers": [{
+                    "name": POD,
+                    "image": image.trim(),
+                    "imagePullPolicy": "IfNotPresent",
+                    "command": ["/bin/sh", "-c", SCRIPT],
+                    "env": [{ "name": "HOST", "value": service }, { "name": "PASSWORD", "valueFrom": password }],
+                }],
+            },
+        }))?;
+        let writer = Self { client, service };
+        writer.wait_for_writes()?;
+        Ok(writer)
+    }
+
+    /// Waits until five more writes are acknowledged.
+    pub(super) fn wait_for_writes(&self) -> anyhow::Result<()> {
+        let started = Instant::now();
+        let before = self.acknowledged().unwrap_or(0);
+        while self.acknowledged().unwrap_or(before) < before + 5 {
+            if started.elapsed() > WRITE_TIMEOUT {
+                let pod = self.client.kubectl(&["describe", "pod", POD]).unwrap_or_default();
+                bail!(
+                    "no write through {} was acknowledged for {} s\n{pod}",
+                    self.service,
+                    WRITE_TIMEOUT.as_secs()
+                );
+            }
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        Ok(())
+    }
+
+    /// Checks that every acknowledged write is on the primary, and deletes the writer.
+    pub(super) fn verify(&self) -> anyhow::Result<u64> {
+        let acknowledged = self.acknowledged()?;
+        let count = format!(
+            "mysql --no-defaults --ssl-mode=REQUIRED --host=\"$HOST\" --user=app --password=\"$PASSWORD\" app --skip-column-names \
+             --execute='SELECT COUNT(*) FROM written WHERE number <= {acknowledged}' 2>/dev/null"
+        );
+        let found = self.client.kubectl(&["exec", POD, "--", "/bin/sh", "-c", &count])?;
+        let found: u64 = found.trim().parse().context("counting the writes")?;
+        self.client.kubectl(&["delete", "pod", POD])?;
+        if found != acknowledged {
+            bail!("{acknowledged} writes were acknowledged, but {found} of them are present");
+        }
+        Ok(found)
+    }
+
+    fn acknowledged(&self) -> anyhow::Result<u64> {
+        let line = self.client.kubectl(&["logs", POD, "--tail=1"])?;
+        line.trim().parse().context("reading the last acknowledged write")
+    }
+}

@@ -1,0 +1,74 @@
+//! The demonstration's emergency failover: the primary's mysqld is killed while the application writes.
+
+use anyhow::Context;
+use bloodraven_stack::lab::ProcessName;
+use bloodraven_stack::ledger_report::{MonotonicTime, Report};
+use bloodraven_stack::{Drill, RunningLedger, Stack};
+use bloodraven_tasks::pulse::Pulse;
+use bloodraven_types::EmergencyFailover;
+
+use super::play::{RUN_TIMEOUT, WRITES_BETWEEN, wait_for_writes};
+use super::story;
+
+const SEMI_SYNC_PATCH: &str = r#"{"spec":{"durability":"SemiSync"}}"#;
+
+/// An emergency failover after which writes have resumed.
+pub(super) struct Completed {
+    killed_site: String,
+    run: EmergencyFailover,
+    from: MonotonicTime,
+    to: MonotonicTime,
+}
+
+/// Kills the primary's mysqld, and waits until another site accepts writes. The killed server stays down.
+pub(super) async fn kill_primary(stack: &Stack, ledger: &RunningLedger) -> anyhow::Result<Completed> {
+    story::heading("emergency failover");
+    // The demonstration fails if an acknowledged write is lost, and with `Async` an emergency failover may lose the
+    // last ones.
+    let group = &stack.key().name;
+    println!("$ kubectl patch mysqlfailovergroup {group} --type merge --patch '{SEMI_SYNC_PATCH}'");
+    stack
+        .kubectl([
+            "patch",
+            "mysqlfailovergroup",
+            group,
+            "--type",
+            "merge",
+            "--patch",
+            SEMI_SYNC_PATCH,
+        ])
+        .await?;
+    let pulse = Pulse::begin("waiting for semi-synchronous replication");
+    let killed_site = stack.settled().await?;
+    drop(pulse);
+    wait_for_writes(ledger, WRITES_BETWEEN).await?;
+
+    let previous = stack.record().await?.status.emergency.map(|run| run.run_id);
+    println!("killing mysqld of {killed_site} with SIGKILL");
+    let from = ledger.running.now();
+    stack.lab().kill(&ProcessName::mysql(&killed_site)).await?;
+    let pulse = Pulse::begin("waiting for the emergency failover");
+    let run = stack.wait_for_emergency(previous, RUN_TIMEOUT).await?;
+    drop(pulse);
+    println!("{}", run.message);
+    wait_for_writes(ledger, WRITES_BETWEEN).await?;
+    Ok(Completed {
+        killed_site,
+        run,
+        from,
+        to: ledger.running.now(),
+    })
+}
+
+impl Completed {
+    pub(super) fn killed_site(&self) -> &str {
+        &self.killed_site
+    }
+
+    /// The failover with the write outage that the ledger measured.
+    pub(super) fn measure(&self, report: &Report) -> anyhow::Result<Drill> {
+        let outage = report.outage_between(self.from, self.to);
+        let outage = outage.context("the ledger recorded nothing during the emergency failover")?;
+        Ok(Drill::of(&self.run, outage.ms))
+    }
+}

@@ -1,0 +1,93 @@
+//! The software bill of materials (SBOM): every crate in the binaries, as CycloneDX JSON. It has no timestamp or serial
+//! number, so that it is reproducible.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Context;
+use bloodraven_tasks::metadata::{Graph, Metadata, Package};
+use serde_json::{Value, json};
+
+use crate::prepare::IMAGE_PROGRAMS as PROGRAMS;
+
+/// Returns the SBOM of the image's binaries.
+pub(super) fn of(metadata: &Metadata) -> anyhow::Result<String> {
+    let graph = Graph::new(metadata);
+    let has_program = |package: &&&Package| {
+        let mut programs = package
+            .targets
+            .iter()
+            .filter(|target| target.kind.iter().any(|kind| kind == "bin"));
+        programs.any(|target| PROGRAMS.contains(&target.name.as_str()))
+    };
+    let mut left: Vec<&Package> = graph.members().iter().filter(has_program).copied().collect();
+    let mut shipped: BTreeMap<String, (&Package, BTreeSet<String>)> = BTreeMap::new();
+    while let Some(package) = left.pop() {
+        if shipped.contains_key(&reference(package)) {
+            continue;
+        }
+        let used = graph
+            .dependencies(package)
+            .filter(|(_, dependency)| dependency.is_shipped());
+        let used: Vec<&Package> = used.map(|(package, _)| package).collect();
+        let references = used.iter().map(|package| reference(package)).collect();
+        shipped.insert(reference(package), (package, references));
+        left.extend(used);
+    }
+    let components: Vec<Value> = shipped.values().map(|(package, _)| component(package)).collect();
+    let dependencies: Vec<Value> = shipped
+        .iter()
+        .map(|(reference, (_, used))| json!({ "ref": reference, "dependsOn": used }))
+        .collect();
+    let bill = json!({
+        "bomFormat": "CycloneDX",
+        "specVersion": "1.5",
+        "version": 1,
+        "metadata": { "component": { "type": "container", "name": "bloodraven", "version": env!("CARGO_PKG_VERSION") } },
+        "components": components,
+        "dependencies": dependencies,
+    });
+    serde_json::to_string_pretty(&bill).context("writing the bill of materials")
+}
+
+fn component(package: &Package) -> Value {
+    let mut component = json!({
+        "type": "library",
+        "bom-ref": reference(package),
+        "name": package.name,
+        "version": package.version,
+        "purl": reference(package),
+    });
+    if let (Some(license), Some(fields)) = (&package.license, component.as_object_mut()) {
+        // Older crates write a slash for "or".
+        let expression = license.replace('/', " OR ").replace("  ", " ");
+        fields.insert("licenses".to_owned(), json!([{ "expression": expression }]));
+    }
+    component
+}
+
+/// Returns the package URL (purl).
+fn reference(package: &Package) -> String {
+    format!("pkg:cargo/{}@{}", package.name, package.version)
+}
+
+#[cfg(test)]
+mod tests {
+    use bloodraven_tasks::Workspace;
+    use serde_json::Value;
+
+    /// The SBOM lists the crates in the binaries, each with a version, and omits test-only dependencies.
+    #[test]
+    fn the_bill_is_complete() {
+        let bill = super::of(&Workspace::find().unwrap().metadata().unwrap()).unwrap();
+        let bill: Value = serde_json::from_str(&bill).unwrap();
+        let components = bill["components"].as_array().unwrap();
+        let named = |name: &str| components.iter().any(|component| component["name"] == name);
+        assert!(named("tokio") && named("bloodraven-fencer") && !named("proptest"));
+        for component in components {
+            assert!(
+                component["version"].as_str().is_some_and(|version| !version.is_empty()),
+                "{component}"
+            );
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! Stand-ins for the compose file's public images, built from the lab's packages. They have the same names, binaries,
+//! directories and users as the public images, but no shell or entrypoint script.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Context;
+use bloodraven_server_binaries::{ExtractedTree, Part, files, kube_binaries, mysql_template, nats_server, run};
+use serde_json::{Value, json};
+
+use super::archive::{Archive, Layer};
+use super::{docker, tree};
+
+/// The lab parts that the stand-ins are built from.
+pub(super) const PARTS: &[Part] = &[Part::Mysql, Part::Nats, Part::Kube, Part::Valkey];
+/// Marks an image as a stand-in. The value identifies the packages that it was built from.
+const LABEL: &str = "org.bloodraven.stand-in";
+/// Users of the public images: mysqld's, and Valkey's.
+const USERS: &str = "root:x:0:0:root:/root:/\nmysql:x:999:999:mysql:/var/lib/mysql:/\n";
+const GROUPS: &str = "root:x:0:\nmysql:x:999:\n";
+const USER: u32 = 999;
+const SEARCH_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// The configuration file of the public MySQL image.
+const MYSQL_CONFIGURATION: &str = "\
+[mysqld]
+host-cache-size=0
+skip-name-resolve
+datadir=/var/lib/mysql
+socket=/var/run/mysqld/mysqld.sock
+secure-file-priv=/var/lib/mysql-files
+pid-file=/var/run/mysqld/mysqld.pid
+lc_messages_dir=/usr/share/mysql
+character_sets_dir=/usr/share/mysql/charsets
+
+[client]
+socket=/var/run/mysqld/mysqld.sock
+
+!includedir /etc/mysql/conf.d/
+";
+
+/// The layers of an image and its configuration.
+type Contents = (Vec<Layer>, Value);
+
+/// One public image.
+#[derive(Clone, Copy)]
+struct StandIn {
+    name: &'static str,
+    part: Part,
+    /// Fills a directory with the upper layer, and returns the layers and the configuration.
+    make: fn(&Path) -> anyhow::Result<Contents>,
+}
+
+const STAND_INS: [StandIn; 5] = [
+    StandIn {
+        name: "mysql:9.7",
+        part: Part::Mysql,
+        make: mysql,
+    },
+    StandIn {
+        name: "valkey/valkey:9.1",
+        part: Part::Valkey,
+        make: valkey,
+    },
+    StandIn {
+        name: "nats:2",
+        part: Part::Nats,
+        make: nats,
+    },
+    StandIn {
+        name: "registry.k8s.io/etcd:3.6.5-0",
+        part: Part::Kube,
+        make: etcd,
+    },
+    StandIn {
+        name: "registry.k8s.io/kube-apiserver:v1.34.3",
+        part: Part::Kube,
+        make: api_server,
+    },
+];
+
+/// Builds the missing or outdated stand-ins. A public image of the same name is never replaced.
+pub(super) fn make(scratch: &Path) -> anyhow::Result<()> {
+    for stand_in in STAND_INS {
+        let label = format!("{{{{index .Config.Labels {LABEL:?}}}}}");
+        let sums = files::read_text(&stand_in.part.dir().join("SHA256SUMS")).unwrap_or_default();
+        let packages = sums.split_whitespace().next().unwrap_or("named by hand").to_owned();
+        match docker::output(["image", "inspect", "--format", &label, stand_in.name]) {
+            Ok(of) if of.trim().is_empty() => {
+                println!("{}  exists and is not a stand-in; keeping it", stand_in.name);
+                continue;
+            }
+            Ok(of) if of.trim() == packages => {
+                println!("{}  is up to date", stand_in.name);
+                continue;
+            }
+            Ok(_) | Err(_) => {}
+        }
+        let folder = scratch.join("stand-in");
+        files::remove_all(&folder)?;
+        files::create_dir(&folder)?;
+        let (layers, mut config) =
+            (stand_in.make)(&folder).with_context(|| format!("building a stand-in for {}", stand_in.name))?;
+        if let Some(fields) = config.as_object_mut() {
+            fields.insert("Labels".to_owned(), json!({ LABEL: packages }));
+        }
+        let archive = Archive {
+            name: stand_in.name,
+            layers,
+            config,
+            created: 0,
+        };
+        archive.load(&scratch.join("archive"))?;
+    }
+    Ok(())
+}
+
+/// Adds the base files that Debian packages expect: the merged-/usr symlinks, and the users.
+fn base(folder: &Path) -> anyhow::Result<()> {
+    files::create_dir(&folder.join("var"))?;
+    for name in ["bin", "sbin", "lib", "lib64"] {
+        link(&format!("usr/{name}"), &folder.join(name))?;
+    }
+    link("../run", &folder.join("var/run"))?;
+    tree::write(&folder.join("etc/passwd"), USERS)?;
+    tree::write(&folder.join("etc/group"), GROUPS)?;
+    tree::write(&folder.join("etc/nsswitch.conf"), "hosts: files dns\n")?;
+    tree::shared_folder(&folder.join("tmp"))
+}
+
+fn mysql(folder: &Path) -> anyhow::Result<Contents> {
+    let (upper, data) = (folder.join("upper"), folder.join("data"));
+    base(&upper)?;
+    tree::write(&upper.join("etc/my.cnf"), MYSQL_CONFIGURATION)?;
+    files::create_dir(&upper.join("etc/mysql/conf.d"))?;
+    for name in ["run/mysqld", "var/lib/mysql-files"] {
+        tree::shared_folder(&upper.join(name))?;
+    }
+    // The public image initialises its data directory on first start. The stand-in ships one, which Docker copies into
+    // a new volume.
+    let own = data.join("var/lib/mysql");
+    files::create_dir(&own)?;
+    let mut extract = Command::new("tar");
+    extract
+        .arg("--extract")
+        .arg("--file")
+        .arg(mysql_template()?)
+        .arg("--directory")
+        .arg(&own);
+    run("images", &mut extract)?;
+    let programs = Layer {
+        root: ExtractedTree::of(Part::Mysql)?.path(""),
+        content: "usr",
+        owner: 0,
+        left_out: &[
+            "usr/lib/mysql/private",
+            "usr/bin/mysqlbinlog",
+            "usr/bin/mysqld_*",
+            "usr/bin/mysqlshow",
+        ],
+    };
+    let data = Layer {
+        root: data,
+        content: "var/lib/mysql",
+        owner: USER,
+        left_out: &[],
+    };
+    let config = json!({ "Env": [SEARCH_PATH], "User": "999:999", "Entrypoint": ["mysqld"], "Volumes": { "/var/lib/mysql": {} } });
+    Ok((vec![programs, Layer::of_root(upper), data], config))
+}
+
+fn valkey(folder: &Path) -> anyhow::Result<Contents> {
+    base(folder)?;
+    tree::shared_folder(&folder.join("data"))?;
+    let programs = Layer {
+        root: ExtractedTree::of(Part::Valkey)?.path(""),
+        content: "usr",
+        owner: 0,
+        left_out: &[],
+    };
+    let config = json!({ "Env": [SEARCH_PATH], "User": "999:999", "Cmd": ["valkey-server"], "WorkingDir": "/data" });
+    Ok((vec![programs, Layer::of_root(folder.to_owned())], config))
+}
+
+fn nats(folder: &Path) -> anyhow::Result<Contents> {
+    copy_binary(folder, nats_server()?, "nats-server")?;
+    let config =
+        json!({ "Env": [SEARCH_PATH], "Entrypoint": ["/nats-server"], "Cmd": ["--config", "nats-server.conf"] });
+    Ok((vec![Layer::of_root(folder.to_owned())], config))
+}
+
+fn etcd(folder: &Path) -> anyhow::Result<Contents> {
+    let [etcd, _] = kube_binaries()?;
+    copy_binary(folder, etcd, "usr/local/bin/etcd")?;
+    Ok((vec![Layer::of_root(folder.to_owned())], json!({ "Env": [SEARCH_PATH] })))
+}
+
+fn api_server(folder: &Path) -> anyhow::Result<Contents> {
+    let [_, server] = kube_binaries()?;
+    copy_binary(folder, server, "usr/local/bin/kube-apiserver")?;
+    Ok((vec![Layer::of_root(folder.to_owned())], json!({ "Env": [SEARCH_PATH] })))
+}
+
+/// Copies one binary and the shared libraries that it needs.
+fn copy_binary(folder: &Path, program: PathBuf, to: &str) -> anyhow::Result<()> {
+    tree::copy(&program, &folder.join(to))?;
+    tree::shared_folder(&folder.join("tmp"))?;
+    tree::write(&folder.join("etc/passwd"), USERS)?;
+    tree::write(&folder.join("etc/nsswitch.conf"), "hosts: files dns\n")?;
+    tree::copy_libraries(&[program], folder)
+}
+
+fn link(target: &str, path: &Path) -> anyhow::Result<()> {
+    std::os::unix::fs::symlink(target, path).with_context(|| format!("linking {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::STAND_INS;
+
+    /// The compose file's default images match the names of the stand-ins.
+    #[test]
+    fn the_compose_file_has_these_names() {
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../compose/compose.yaml");
+        let text = std::fs::read_to_string(file).unwrap();
+        for stand_in in STAND_INS {
+            assert!(
+                text.contains(&format!(":-{}}}", stand_in.name)),
+                "{} is not in {file}",
+                stand_in.name
+            );
+        }
+    }
+}

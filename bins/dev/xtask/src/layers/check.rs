@@ -1,0 +1,263 @@
+//! Checks the dependency graph against the layer table, and reports all violations.
+
+use bloodraven_tasks::metadata::{Graph, Package};
+
+use super::table::{CLIENTS, CRATES, EXTRA_DEPENDENCIES, IMPURE, INDEPENDENT, Layer, PURE};
+
+/// Returns one message for each dependency that the table forbids.
+pub(crate) fn forbidden_dependencies(graph: &Graph<'_>) -> Vec<String> {
+    let mut problems = Vec::new();
+    for member in graph.members() {
+        let Some(layer) = layer_of(member) else {
+            problems.push(format!(
+                "{} is in no layer; add it to the table in xtask's layers",
+                member.name
+            ));
+            continue;
+        };
+        for (dependency, edge) in graph.dependencies(member) {
+            if graph.is_member(dependency) {
+                problems.extend(check_internal(member, layer, dependency, edge.is_shipped()));
+            } else if edge.is_shipped() {
+                problems.extend(check_client(member, layer, dependency));
+            }
+        }
+        if PURE.contains(&layer)
+            && let Some(path) = graph.path_to(member, |name| IMPURE.contains(&name))
+        {
+            problems.push(format!(
+                "{} is pure and must not depend on I/O crates: {}",
+                member.name,
+                path.join(" ─► ")
+            ));
+        }
+    }
+    problems
+}
+
+/// Checks that a manifest inherits its lints and all dependency versions from the workspace.
+///
+/// Only single-line dependencies are parsed. Any other form is reported, so that it cannot bypass the check.
+pub(crate) fn manifest_problems(package: &str, text: &str) -> Vec<String> {
+    let mut problems = Vec::new();
+    let mut section = "";
+    let mut has_lints = false;
+    for line in text.lines().map(str::trim) {
+        if let Some(header) = line.strip_prefix('[') {
+            section = header.split(']').next().unwrap_or_default();
+            if section.contains("dependencies.") {
+                problems.push(format!(
+                    "{package} has a section [{section}]; write that dependency on one line"
+                ));
+            }
+        } else if section == "lints" {
+            has_lints |= line == "workspace = true";
+        } else if section.ends_with("dependencies") && !line.is_empty() && !line.starts_with('#') {
+            let name = line.split(['.', ' ', '=']).next().unwrap_or_default();
+            if !is_inherited(line) {
+                problems.push(format!(
+                    "{package} sets its own version of {name} in [{section}]; use `{name}.workspace = true`"
+                ));
+            }
+        }
+    }
+    if !has_lints {
+        problems.push(format!("{package} lacks `[lints] workspace = true`"));
+    }
+    problems
+}
+
+/// Whether a line such as `serde.workspace = true` or `tokio = { workspace = true, … }` takes the workspace's version.
+fn is_inherited(line: &str) -> bool {
+    let plain: String = line.split_whitespace().collect();
+    plain.ends_with(".workspace=true") || plain.contains("={workspace=true,") || plain.contains("={workspace=true}")
+}
+
+fn layer_of(package: &Package) -> Option<Layer> {
+    let named = CRATES
+        .iter()
+        .find(|(name, _)| *name == package.name)
+        .map(|(_, layer)| *layer);
+    let in_bins = package
+        .manifest_path
+        .iter()
+        .rev()
+        .nth(2)
+        .is_some_and(|folder| folder == "bins");
+    named.or(in_bins.then_some(Layer::Binary))
+}
+
+fn check_internal(member: &Package, layer: Layer, dependency: &Package, shipped: bool) -> Option<String> {
+    let edge = format!("{} ─► {}", member.name, dependency.name);
+    let Some(other) = layer_of(dependency) else {
+        return Some(format!("{edge}: {} is in no layer", dependency.name));
+    };
+    if other == Layer::Binary {
+        return Some(format!("{edge}: nothing may depend on a binary"));
+    }
+    // Dev-dependencies are unrestricted: tests are not shipped, and nothing can depend on them.
+    if !shipped || EXTRA_DEPENDENCIES.contains(&(member.name.as_str(), dependency.name.as_str())) {
+        return None;
+    }
+    if INDEPENDENT.contains(&member.name.as_str()) {
+        return Some(format!(
+            "{edge}: {} must stay independent of other workspace crates",
+            member.name
+        ));
+    }
+    (!layer.may_use(other)).then(|| {
+        format!(
+            "{edge}: layer {} may use {}, but not {}",
+            layer.name(),
+            layer.allowed(),
+            other.name()
+        )
+    })
+}
+
+fn check_client(member: &Package, layer: Layer, dependency: &Package) -> Option<String> {
+    let (client, owners) = CLIENTS.iter().find(|(client, _)| *client == dependency.name)?;
+    let allowed = layer == Layer::Development || owners.contains(&member.name.as_str());
+    (!allowed).then(|| {
+        format!(
+            "{} ─► {client}: only {} may depend on this client",
+            member.name,
+            owners.join(", ")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bloodraven_tasks::metadata::Metadata;
+
+    /// Builds a sample workspace, with dependencies given as `(from, to, kind)`.
+    fn workspace(arrows: &[(&str, &str, Option<&str>)]) -> Metadata {
+        let members = [
+            ("bloodraven-types", "libs/types"),
+            ("bloodraven-failover", "libs/failover"),
+            ("bloodraven-mysql", "libs/mysql"),
+            ("bloodraven-bus", "libs/bus"),
+            ("bloodraven-messages", "libs/messages"),
+            ("bloodraven-lab", "libs/testing/lab"),
+            ("bloodraven-fencer", "bins/fencer"),
+        ];
+        let others = ["tokio", "mio-like", "mysql_async"];
+        let package = |name: &str, folder: &str| serde_json::json!({ "id": name, "name": name, "manifest_path": format!("/w/{folder}/Cargo.toml") });
+        let packages: Vec<_> = members
+            .iter()
+            .map(|(name, folder)| package(name, folder))
+            .chain(others.iter().map(|name| package(name, "registry/x")))
+            .collect();
+        let nodes: Vec<_> = members
+            .iter()
+            .map(|(name, _)| *name)
+            .chain(others)
+            .map(|name| {
+                let deps: Vec<_> = arrows
+                    .iter()
+                    .filter(|(from, _, _)| *from == name)
+                    .map(|(_, to, kind)| serde_json::json!({ "pkg": to, "dep_kinds": [{ "kind": kind }] }))
+                    .collect();
+                serde_json::json!({ "id": name, "deps": deps })
+            })
+            .collect();
+        serde_json::from_value(serde_json::json!({
+            "packages": packages,
+            "workspace_members": members.map(|(name, _)| name),
+            "resolve": { "nodes": nodes },
+        }))
+        .unwrap()
+    }
+
+    fn problems(arrows: &[(&str, &str, Option<&str>)]) -> Vec<String> {
+        let metadata = workspace(arrows);
+        forbidden_dependencies(&Graph::new(&metadata))
+    }
+
+    /// Dependencies that the architecture allows pass, including dev-dependencies.
+    #[test]
+    fn allowed_arrows_pass() {
+        let allowed = [
+            ("bloodraven-failover", "bloodraven-types", None),
+            ("bloodraven-mysql", "bloodraven-types", None),
+            ("bloodraven-mysql", "mysql_async", None),
+            ("bloodraven-mysql", "bloodraven-lab", Some("dev")),
+            ("bloodraven-bus", "bloodraven-messages", None),
+            ("bloodraven-fencer", "bloodraven-mysql", None),
+            ("bloodraven-types", "tokio", Some("dev")),
+            ("mysql_async", "tokio", None),
+        ];
+        assert_eq!(problems(&allowed), Vec::<String>::new());
+    }
+
+    /// Each forbidden dependency is reported with the names of both crates.
+    #[test]
+    fn forbidden_arrows_are_named() {
+        let cases = [
+            (
+                "bloodraven-types",
+                "bloodraven-failover",
+                None,
+                "may use no workspace crates",
+            ),
+            ("bloodraven-mysql", "bloodraven-bus", None, "layer adapter may use"),
+            ("bloodraven-mysql", "bloodraven-messages", None, "layer adapter may use"),
+            (
+                "bloodraven-failover",
+                "bloodraven-fencer",
+                None,
+                "nothing may depend on a binary",
+            ),
+            (
+                "bloodraven-bus",
+                "bloodraven-fencer",
+                Some("dev"),
+                "nothing may depend on a binary",
+            ),
+            ("bloodraven-fencer", "bloodraven-lab", None, "layer binary may use"),
+            ("bloodraven-lab", "bloodraven-types", None, "must stay independent"),
+            (
+                "bloodraven-fencer",
+                "mysql_async",
+                None,
+                "only bloodraven-mysql may depend on this client",
+            ),
+        ];
+        for (from, to, kind, reason) in cases {
+            let found = problems(&[(from, to, kind)]);
+            assert_eq!(found.len(), 1, "{from} ─► {to}: {found:?}");
+            assert!(
+                found[0].starts_with(&format!("{from} ─► {to}: ")) && found[0].contains(reason),
+                "{found:?}"
+            );
+        }
+    }
+
+    /// A pure crate that depends on a runtime transitively is reported with the full path.
+    #[test]
+    fn impurity_is_found_however_deep() {
+        let found = problems(&[("bloodraven-failover", "mio-like", None), ("mio-like", "tokio", None)]);
+        assert_eq!(
+            found,
+            ["bloodraven-failover is pure and must not depend on I/O crates: bloodraven-failover ─► mio-like ─► tokio"]
+        );
+    }
+
+    /// A manifest is rejected if it lacks the workspace's lints or sets its own dependency version.
+    #[test]
+    fn manifests_inherit_from_the_workspace() {
+        let good = "[lints]\nworkspace = true\n[dependencies]\nserde.workspace = true\ntokio = { workspace = true, features = [\"test-util\"] }\n";
+        assert_eq!(manifest_problems("x", good), Vec::<String>::new());
+        let bad = "[dependencies]\nserde = \"1\"\n";
+        let found = manifest_problems("x", bad).join("\n");
+        assert!(found.contains("x lacks `[lints] workspace = true`"), "{found}");
+        assert!(
+            found.contains("x sets its own version of serde in [dependencies]"),
+            "{found}"
+        );
+        let section = "[lints]\nworkspace = true\n[dependencies.serde]\nversion = \"1\"\n";
+        assert_eq!(manifest_problems("x", section).len(), 1);
+    }
+}

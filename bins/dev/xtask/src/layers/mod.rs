@@ -1,0 +1,34 @@
+//! `cargo xtask layers`: rejects dependencies that violate the architecture's layers, and large import cycles.
+
+mod check;
+mod circles;
+mod table;
+
+use anyhow::{Context, bail};
+
+use bloodraven_tasks::Workspace;
+use bloodraven_tasks::metadata::Graph;
+
+/// Checks every dependency and manifest in the workspace.
+pub(crate) fn run(workspace: &Workspace) -> anyhow::Result<()> {
+    let metadata = workspace.metadata()?;
+    let graph = Graph::new(&metadata);
+    let mut problems = check::forbidden_dependencies(&graph);
+    for member in graph.members() {
+        let path = &member.manifest_path;
+        let text = std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
+        problems.extend(check::manifest_problems(&member.name, &text));
+        problems.extend(circles::problems(&member.name, &path.with_file_name("src"))?);
+    }
+    if problems.is_empty() {
+        println!("{} crates checked, no layering violations", graph.members().len());
+        return Ok(());
+    }
+    for problem in &problems {
+        eprintln!("{problem}");
+    }
+    bail!(
+        "{} dependencies, manifests or import cycles violate the architecture's rules",
+        problems.len()
+    )
+}

@@ -1,0 +1,122 @@
+//! bloodraven-xtask: development tasks for a Bloodraven checkout. `cargo xtask --help` lists the subcommands.
+
+mod helper;
+mod images;
+mod layers;
+mod package;
+mod prepare;
+mod signals;
+mod sim;
+mod test;
+
+use std::process::{Command, ExitCode};
+
+use anyhow::Context;
+use bloodraven_server_binaries::Part;
+use bloodraven_tasks::cli::{Arguments, Chaos, Cluster, Demo, Experiment, Lab, Soak, Verb};
+use bloodraven_tasks::{LongTests, Workspace};
+
+use prepare::{Build, DEVTOOLS, Needed};
+
+fn main() -> ExitCode {
+    bloodraven_tasks::main(run)
+}
+
+fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
+    signals::forward_to_children().context("installing signal handlers")?;
+    match &arguments.verb {
+        Verb::Layers => layers::run(workspace),
+        Verb::Schema(_) | Verb::Crd(_) | Verb::Reference(_) => helper::build_and_exec(workspace, Build::Generator),
+        Verb::Lab(Lab::Install { parts }) => install(workspace, parts),
+        Verb::Lab(Lab::Up { .. } | Lab::Down { .. } | Lab::Status { .. }) | Verb::Situations { .. } => {
+            helper::build_and_exec(workspace, Build::Devtools)
+        }
+        Verb::Cluster(verb) => cluster(workspace, verb),
+        Verb::Ledger { arguments } => helper::ledger(workspace, arguments),
+        Verb::Sim { arguments } => sim::run(workspace, arguments),
+        Verb::Images(options) => images::run(workspace, options),
+        Verb::Package(options) => package::run(workspace, options),
+        Verb::Part => {
+            println!("{}", LongTests::asked_for(workspace, false, None));
+            Ok(())
+        }
+        Verb::Compose(_) => helper::build_and_exec(workspace, Build::Devtools),
+        Verb::Chaos(Chaos {
+            experiment: Some(Experiment::Soak(options)),
+            ..
+        }) => soak(workspace, options),
+        Verb::Chaos(_) => chaos(workspace),
+        Verb::Demo(options) => demo(workspace, options),
+        Verb::Test(options) => test::run(workspace, options),
+    }
+}
+
+fn install(workspace: &Workspace, parts: &[Part]) -> anyhow::Result<()> {
+    let needed = Needed {
+        what: "the lab",
+        parts: if parts.is_empty() { &Part::ALL } else { parts },
+        build: Build::Nothing,
+        release: false,
+    };
+    prepare::prepare(workspace, &needed).map(drop)
+}
+
+/// Installs the local cluster's dependencies, and executes devtools to manage the cluster.
+fn cluster(workspace: &Workspace, verb: &Cluster) -> anyhow::Result<()> {
+    let parts: &[Part] = match verb {
+        Cluster::Up { .. } | Cluster::Test(_) => &[Part::Kube, Part::Helm, Part::Node],
+        Cluster::Down { .. } | Cluster::Node { .. } | Cluster::Inside { .. } => &[],
+    };
+    let needed = Needed {
+        what: "the cluster",
+        parts,
+        build: Build::Devtools,
+        release: false,
+    };
+    let programs = prepare::prepare(workspace, &needed)?;
+    helper::exec_with_same_arguments(&mut Command::new(programs.join(DEVTOOLS)))
+}
+
+/// Installs the chaos suite's tools, and executes devtools to run the suite.
+fn chaos(workspace: &Workspace) -> anyhow::Result<()> {
+    let needed = Needed {
+        what: "the chaos suite",
+        parts: &[Part::Kube, Part::Faketime],
+        build: Build::Devtools,
+        release: false,
+    };
+    let programs = prepare::prepare(workspace, &needed)?;
+    helper::exec_with_same_arguments(&mut Command::new(programs.join(DEVTOOLS)))
+}
+
+/// Installs the servers, builds the binaries unless `--programs` is given, and runs the soak test.
+fn soak(workspace: &Workspace, options: &Soak) -> anyhow::Result<()> {
+    let needed = Needed {
+        what: "the soak test",
+        parts: &[Part::Nats, Part::Mysql, Part::Kube],
+        build: if options.programs.is_some() {
+            Build::Devtools
+        } else {
+            Build::Demonstration
+        },
+        release: false,
+    };
+    let programs = prepare::prepare(workspace, &needed)?;
+    helper::exec_with_same_arguments(&mut Command::new(programs.join(DEVTOOLS)))
+}
+
+/// Installs the servers and builds the binaries in parallel, then executes devtools to run the demo.
+fn demo(workspace: &Workspace, options: &Demo) -> anyhow::Result<()> {
+    let mut parts = vec![Part::Nats, Part::Mysql, Part::Kube];
+    if !options.without_cache {
+        parts.push(Part::Valkey);
+    }
+    let needed = Needed {
+        what: "the demo",
+        parts: &parts,
+        build: Build::Demonstration,
+        release: options.release,
+    };
+    let programs = prepare::prepare(workspace, &needed)?;
+    helper::exec_with_same_arguments(&mut Command::new(programs.join(DEVTOOLS)))
+}

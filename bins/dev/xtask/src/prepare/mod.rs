@@ -1,0 +1,147 @@
+//! Prepares a subcommand's prerequisites: downloads servers while Cargo builds the binaries.
+//!
+//! ```text
+//! find missing parts ─► print an estimate ─► one thread per server, one for cargo ─► show progress until all finish
+//! ```
+
+mod build;
+mod estimate;
+mod screen;
+mod selection;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::thread;
+
+use anyhow::Context;
+use bloodraven_server_binaries::{Part, check_tools, install_part};
+use bloodraven_tasks::Workspace;
+
+use crate::signals;
+use screen::{REFRESH_INTERVAL, Screen};
+use selection::TARGET;
+pub(crate) use selection::{Build, DEVTOOLS, IMAGE_PROGRAMS, PLUGIN_PROGRAMS};
+
+/// The prerequisites of a subcommand.
+pub(crate) struct Needed<'a> {
+    /// A short description of the purpose, for the progress message.
+    pub(crate) what: &'a str,
+    /// The servers to install.
+    pub(crate) parts: &'a [Part],
+    /// The binaries to build.
+    pub(crate) build: Build,
+    /// Whether to build in release mode.
+    pub(crate) release: bool,
+}
+
+/// Installs and builds the prerequisites, and returns the directory of the binaries. The first failure stops all other
+/// tasks.
+pub(crate) fn prepare(workspace: &Workspace, needed: &Needed<'_>) -> anyhow::Result<PathBuf> {
+    if !needed.parts.is_empty() {
+        check_tools().context("installing the lab")?;
+    }
+    let programs = match (needed.build, needed.release) {
+        (Build::Simulator, _) => workspace.programs().with_file_name("simulation"),
+        (build, _) if build.is_static() => workspace.programs().with_file_name(TARGET).join("release"),
+        (_, true) => workspace.programs().with_file_name("release"),
+        (_, false) => workspace.programs(),
+    };
+    if let Some(plan) = estimate::plan(needed, &programs) {
+        eprintln!("{plan}");
+    }
+    let screen = Arc::new(Screen::new());
+    let results = start_tasks(workspace, needed, &screen);
+    loop {
+        match results.recv_timeout(REFRESH_INTERVAL) {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => {
+                screen.clear();
+                signals::terminate_children();
+                return Err(error);
+            }
+            Err(RecvTimeoutError::Timeout) => screen.show(),
+            Err(RecvTimeoutError::Disconnected) => break,
+        }
+    }
+    screen.clear();
+    Ok(programs)
+}
+
+/// Starts one thread per task. Each sends its result, and the channel closes when all have finished.
+fn start_tasks(workspace: &Workspace, needed: &Needed<'_>, screen: &Arc<Screen>) -> mpsc::Receiver<anyhow::Result<()>> {
+    let (sender, results) = mpsc::channel();
+    for &part in needed.parts {
+        let own = Arc::clone(screen);
+        spawn(&sender, move || {
+            install_part(part, own.as_ref()).context("installing the lab")
+        });
+    }
+    if needed.build != Build::Nothing {
+        let mut command = workspace.cargo(["build"]);
+        command
+            .args(needed.build.selection())
+            .args(needed.release.then_some("--release"));
+        if needed.build == Build::Generator {
+            // The generator runs for less than a second, and shares no artifacts that this setting would invalidate.
+            command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "0");
+        }
+        if needed.build == Build::Demonstration {
+            // The demo must unwind on panic to stop its servers.
+            command.env("CARGO_PROFILE_RELEASE_PANIC", "unwind");
+        }
+        if needed.build.is_static() {
+            link_statically(&mut command);
+        }
+        let own = Arc::clone(screen);
+        spawn(&sender, move || build::run(command, &own));
+    }
+    results
+}
+
+/// Configures a statically linked build whose binaries do not embed the local path of dependency sources.
+fn link_statically(cargo: &mut std::process::Command) {
+    // These binaries never unwind, so unwind tables would only serve backtraces, which are useless without symbols.
+    let mut flags = Vec::from(["-Ctarget-feature=+crt-static", "-Cforce-unwind-tables=no"].map(str::to_owned));
+    let library = std::process::Command::new("getconf").arg("GNU_LIBC_VERSION").output();
+    if library.is_ok_and(|library| supports_packed_relocations(&String::from_utf8_lossy(&library.stdout))) {
+        // Saves about 1 MB per binary.
+        flags.push("-Clink-arg=-Wl,-z,pack-relative-relocs".to_owned());
+    }
+    let home = std::env::var_os("CARGO_HOME");
+    flags.extend(home.map(|home| format!("--remap-path-prefix={}=cargo", home.display())));
+    // The encoded form allows spaces in paths.
+    cargo.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
+}
+
+/// Whether the C library, as `getconf` reports it, supports packed relocations. A static binary with an older library
+/// would crash at startup.
+fn supports_packed_relocations(library: &str) -> bool {
+    let version = library.trim().strip_prefix("glibc ").unwrap_or_default();
+    let numbers: Vec<u32> = version.split('.').map_while(|number| number.parse().ok()).collect();
+    numbers.as_slice() >= [2, 36].as_slice()
+}
+
+fn spawn(sender: &Sender<anyhow::Result<()>>, work: impl FnOnce() -> anyhow::Result<()> + Send + 'static) {
+    let sender = sender.clone();
+    thread::spawn(move || {
+        // The receiver is gone if another task has already failed.
+        let _ = sender.send(work());
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Relocations are packed with glibc 2.36 or later, and never with an unknown C library.
+    #[test]
+    fn packed_relocations_need_a_recent_library() {
+        for library in ["glibc 2.36\n", "glibc 2.41.9000\n", "glibc 3.0"] {
+            assert!(supports_packed_relocations(library), "{library}");
+        }
+        for library in ["glibc 2.35\n", "glibc 2.4", "musl 9.9", ""] {
+            assert!(!supports_packed_relocations(library), "{library}");
+        }
+    }
+}

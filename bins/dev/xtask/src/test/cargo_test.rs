@@ -1,0 +1,154 @@
+//! Runs a test level with `cargo test`, which is always available.
+
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
+use anyhow::{Context, bail};
+use bloodraven_tasks::cli::Level;
+use bloodraven_tasks::pulse::Pulse;
+use bloodraven_tasks::{LongTests, PART_VARIABLE, SITUATIONS_VARIABLE, Workspace};
+
+use super::level::{Count, is_provided, needs_servers, provided, test_targets};
+
+use super::{situations_folder, stacks};
+
+/// Runs the level's tests whose names contain `filter`.
+pub(crate) fn run(
+    workspace: &Workspace,
+    level: Level,
+    (filter, long): (Option<&str>, LongTests),
+) -> anyhow::Result<Count> {
+    let Some(arguments) = arguments(workspace, level)? else {
+        return Ok(Count::default());
+    };
+    let excluded = stacks::excluded(workspace, level, (filter, long))?;
+    let mut own: Vec<&str> = filter.into_iter().collect();
+    own.extend((!excluded.is_empty()).then_some("--exact"));
+    own.extend(excluded.iter().flat_map(|name| ["--skip", name]));
+    let mut count = run_and_count(workspace, (level, long), &arguments, &own)?;
+    let provided = provided(level);
+    if !provided.is_empty() {
+        count.skipped.retain(|(name, _)| !is_provided(&provided, name));
+        let mut only = vec!["--ignored"];
+        match filter {
+            Some(filter) => only.push(filter),
+            None => only.extend(provided),
+        }
+        count = count.plus(&run_and_count(workspace, (level, long), &arguments, &only)?);
+    }
+    Ok(count)
+}
+
+/// Runs the targets and counts the results.
+fn run_and_count(
+    workspace: &Workspace,
+    (level, long): (Level, LongTests),
+    targets: &[String],
+    own: &[&str],
+) -> anyhow::Result<Count> {
+    let mut command = workspace.cargo(["test", "--workspace", "--no-fail-fast"]);
+    command.args(targets).arg("--").args(own);
+    if level == Level::Lab {
+        command.arg("--test-threads=2");
+    }
+    command.env("BLOODRAVEN_PROGRAMS", workspace.programs());
+    command.env(SITUATIONS_VARIABLE, situations_folder(workspace));
+    command.env(PART_VARIABLE, long.to_string());
+    let mut child = command.stdout(Stdio::piped()).spawn().context("starting cargo test")?;
+    let stdout = child.stdout.take().context("reading the output of cargo test")?;
+    // Passing tests are not printed individually.
+    let _pulse = Pulse::begin("building and running tests");
+    let mut count = Count::default();
+    let mut binaries = 0_u64;
+    for line in BufReader::new(stdout).lines() {
+        let line = line.context("reading the output of cargo test")?;
+        match read_line(&line) {
+            Line::Result { passed, failed } => {
+                count.passed += passed;
+                count.failed += failed;
+                binaries += 1;
+            }
+            Line::Ignored(name, reason) => count.skipped.push((name, reason)),
+            Line::Failed(name) => count.reasons.push((name, "see its output above".to_owned())),
+            Line::Uninteresting => {}
+            Line::Other => println!("{line}"),
+        }
+    }
+    let status = child.wait().context("waiting for cargo test")?;
+    if !status.success() && count.failed == 0 {
+        bail!("cargo test failed with {status} although no test failed ({binaries} test binaries ran)");
+    }
+    Ok(count)
+}
+
+/// Returns the Cargo arguments that select the level's targets, or `None` if it has none.
+fn arguments(workspace: &Workspace, level: Level) -> anyhow::Result<Option<Vec<String>>> {
+    let mut arguments = match level {
+        Level::Doc => return Ok(Some(vec!["--doc".to_owned()])),
+        Level::Unit => vec!["--lib".to_owned(), "--bins".to_owned()],
+        Level::Lab => Vec::new(),
+        // This level has no test targets; the simulator runs it.
+        Level::Simulation => return Ok(None),
+    };
+    for target in test_targets(workspace, |name| needs_servers(name) == (level == Level::Lab))? {
+        arguments.extend(["--test".to_owned(), target]);
+    }
+    Ok((!arguments.is_empty()).then_some(arguments))
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Line {
+    Result { passed: u64, failed: u64 },
+    Ignored(String, String),
+    Failed(String),
+    Uninteresting,
+    Other,
+}
+
+fn read_line(line: &str) -> Line {
+    if let Some(rest) = line.strip_prefix("test result: ") {
+        let number = |word: &str| {
+            let part = rest.split([';', '.']).find_map(|part| part.trim().strip_suffix(word))?;
+            part.trim().parse().ok()
+        };
+        return Line::Result {
+            passed: number("passed").unwrap_or_default(),
+            failed: number("failed").unwrap_or_default(),
+        };
+    }
+    match line.strip_prefix("test ").and_then(|rest| rest.split_once(" ... ")) {
+        Some((name, state)) if state.starts_with("ignored") => {
+            let reason = state.strip_prefix("ignored, ").unwrap_or("marked #[ignore]");
+            Line::Ignored(name.to_owned(), reason.to_owned())
+        }
+        Some((_, "ok")) => Line::Uninteresting,
+        Some((name, "FAILED")) => Line::Failed(name.to_owned()),
+        Some(_) => Line::Other,
+        None if line.trim().is_empty() || line.starts_with("running ") => Line::Uninteresting,
+        None => Line::Other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Totals, ignored tests with their reasons, and failed tests are parsed.
+    #[test]
+    fn lines_are_read() {
+        let result =
+            "test result: FAILED. 5 passed; 2 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.00s";
+        assert_eq!(read_line(result), Line::Result { passed: 5, failed: 2 });
+        let ignored = "test fence::slow ... ignored, needs a day";
+        assert_eq!(
+            read_line(ignored),
+            Line::Ignored("fence::slow".to_owned(), "needs a day".to_owned())
+        );
+        assert_eq!(read_line("test fence::fast ... ok"), Line::Uninteresting);
+        let failed = "test chaos/ledger/src/lib.rs - (line 28) - compile ... FAILED";
+        assert_eq!(
+            read_line(failed),
+            Line::Failed("chaos/ledger/src/lib.rs - (line 28) - compile".to_owned())
+        );
+    }
+}

@@ -1,0 +1,210 @@
+//! Test levels and their results.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bloodraven_tasks::cli::Level;
+use bloodraven_tasks::{DRAGONFLY_VARIABLE, Workspace};
+
+/// Every level in the order in which they run.
+pub(crate) const LEVELS: [Level; 4] = [Level::Unit, Level::Doc, Level::Simulation, Level::Lab];
+
+/// The results of a level.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Count {
+    /// How many tests passed.
+    pub(crate) passed: u64,
+    /// How many tests failed.
+    pub(crate) failed: u64,
+    /// Failed tests with their messages, if the runner provides them.
+    pub(crate) reasons: Vec<(String, String)>,
+    /// Tests that were not run, with the reason.
+    pub(crate) skipped: Vec<(String, String)>,
+    /// The level's duration.
+    pub(crate) elapsed: Duration,
+}
+
+/// The level's display name.
+pub(crate) const fn title(level: Level) -> &'static str {
+    match level {
+        Level::Unit => "unit and property tests",
+        Level::Doc => "documentation examples",
+        Level::Simulation => "simulation runs",
+        Level::Lab => "tests on real servers",
+    }
+}
+
+impl Count {
+    /// Adds two sets of results.
+    pub(crate) fn plus(mut self, other: &Self) -> Self {
+        self.passed += other.passed;
+        self.failed += other.failed;
+        self.reasons.extend(other.reasons.iter().cloned());
+        self.skipped.extend(other.skipped.iter().cloned());
+        self.elapsed += other.elapsed;
+        self
+    }
+}
+
+/// The test targets that need real servers, in addition to those whose name starts with `e2e`.
+pub(crate) const SERVER_TARGETS: [&str; 13] = [
+    "real",
+    "lab",
+    "server",
+    "kube",
+    "mysql",
+    "mysqld",
+    "nats",
+    "valkey",
+    "knot",
+    "faults",
+    "delivery",
+    "outages",
+    "permissions",
+];
+
+/// Name prefixes of tests with an external dependency, and the environment variable that provides it. These tests are
+/// marked `#[ignore]`: they count as skipped unless the variable is set.
+const EXTERNAL_DEPENDENCIES: [(&str, &str); 2] = [
+    ("real_dragonfly_", DRAGONFLY_VARIABLE),
+    ("chaos_mesh_", "BLOODRAVEN_CHAOS_MESH"),
+];
+
+/// Returns the name prefixes of the tests whose external dependency is available.
+pub(crate) fn provided(level: Level) -> Vec<&'static str> {
+    let is_named = |variable: &str| std::env::var_os(variable).is_some_and(|path| !path.is_empty());
+    let named = EXTERNAL_DEPENDENCIES
+        .iter()
+        .filter(|(_, variable)| level == Level::Lab && is_named(variable));
+    named.map(|(prefix, _)| *prefix).collect()
+}
+
+/// Whether the test's name starts with one of the `provided` prefixes.
+pub(crate) fn is_provided(provided: &[&str], test: &str) -> bool {
+    let name = test.rsplit("::").next().unwrap_or(test);
+    provided.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Whether a test target of this name needs real servers.
+pub(crate) fn needs_servers(target: &str) -> bool {
+    SERVER_TARGETS.contains(&target) || target.starts_with("e2e")
+}
+
+/// The names of the workspace's test targets for which `wanted` holds.
+pub(crate) fn test_targets(workspace: &Workspace, wanted: impl Fn(&str) -> bool) -> anyhow::Result<Vec<String>> {
+    let metadata = workspace.metadata()?;
+    let mut names: Vec<String> = metadata
+        .packages
+        .iter()
+        .filter(|package| metadata.workspace_members.contains(&package.id))
+        .flat_map(|package| &package.targets)
+        .filter(|target| target.kind.iter().any(|kind| kind == "test") && wanted(&target.name))
+        .map(|target| target.name.clone())
+        .collect();
+    names.sort();
+    names.dedup();
+    Ok(names)
+}
+
+/// Finds a test's `#[ignore]` reason in the sources under `folder`.
+pub(crate) fn ignore_reason(folder: &Path, test: &str) -> Option<String> {
+    let function = format!("fn {}(", test.rsplit("::").next()?);
+    let entries: Vec<PathBuf> = std::fs::read_dir(folder)
+        .ok()?
+        .flatten()
+        .map(|entry| entry.path())
+        .collect();
+    entries.iter().find_map(|path| {
+        if path.is_dir() {
+            return ignore_reason(path, test);
+        }
+        let text = std::fs::read_to_string(path)
+            .ok()
+            .filter(|_| path.extension().is_some_and(|end| end == "rs"))?;
+        let (before, _) = text.split_once(&function)?;
+        let (_, after) = before.rsplit_once("#[ignore = \"")?;
+        // The attribute belongs to this function only if no other function lies between them.
+        let (reason, between) = after.split_once("\"]")?;
+        (!between.contains('}')).then(|| reason.to_owned())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Every test target that starts servers is listed, so that it never runs with the unit tests.
+    #[test]
+    fn server_tests_are_named_so() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
+        let mut unknown = Vec::new();
+        for member in ["libs", "libs/testing", "bins", "bins/dev", "chaos"]
+            .map(|folder| root.join(folder))
+            .iter()
+            .flat_map(folders)
+        {
+            let tests = member.join("tests");
+            for path in std::fs::read_dir(&tests)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|entry| entry.path())
+            {
+                let Some(name) = path
+                    .file_stem()
+                    .and_then(|name| name.to_str())
+                    .filter(|_| is_target(&path))
+                else {
+                    continue;
+                };
+                if starts_servers(&path) && !needs_servers(name) {
+                    unknown.push(path);
+                }
+            }
+        }
+        assert!(
+            unknown.is_empty(),
+            "add these to SERVER_TARGETS and .config/nextest.toml: {unknown:?}"
+        );
+    }
+
+    fn folders(folder: &PathBuf) -> Vec<PathBuf> {
+        std::fs::read_dir(folder)
+            .unwrap()
+            .flatten()
+            .map(|entry| entry.path())
+            .collect()
+    }
+
+    fn is_target(path: &Path) -> bool {
+        path.extension().is_some_and(|end| end == "rs") || path.join("main.rs").is_file()
+    }
+
+    /// Whether the target, or a sibling module that it declares, uses the lab or stack crate.
+    fn starts_servers(path: &Path) -> bool {
+        let uses_servers = |text: &str| text.contains("bloodraven_lab") || text.contains("bloodraven_stack");
+        if path.is_dir() {
+            return folders(&path.to_path_buf()).iter().any(|inner| starts_servers(inner));
+        }
+        let text = std::fs::read_to_string(path).unwrap_or_default();
+        let modules = text
+            .lines()
+            .filter_map(|line| line.trim().strip_prefix("mod ")?.strip_suffix(';'));
+        let shared = modules.filter_map(|name| std::fs::read_to_string(path.with_file_name(name).join("mod.rs")).ok());
+        uses_servers(&text) || shared.into_iter().any(|text| uses_servers(&text))
+    }
+
+    /// The reason of an ignored test is read from its source.
+    #[test]
+    fn ignored_tests_have_their_reason() {
+        let folder = tempfile::tempdir().unwrap();
+        let text = "#[test]\n#[ignore = \"needs a day\"]\nfn slow() {}\n#[test]\nfn fast() {}\n";
+        std::fs::create_dir(folder.path().join("tests")).unwrap();
+        std::fs::write(folder.path().join("tests/a.rs"), text).unwrap();
+        assert_eq!(
+            ignore_reason(folder.path(), "inner::slow").as_deref(),
+            Some("needs a day")
+        );
+        assert_eq!(ignore_reason(folder.path(), "fast"), None);
+    }
+}

@@ -1,0 +1,152 @@
+//! `cargo xtask test`: runs the workspace's tests, fastest level first, and prints a count for each level.
+//!
+//! ```text
+//! build binaries ─► install the lab ─► unit and property tests ─► documentation examples ─► simulation ─► real servers
+//! ```
+//!
+//! Tests on real servers are identified by their target's name ([`level::SERVER_TARGETS`]); all others are unit or
+//! property tests. Only part of the long tests runs. A failing level does not stop the next one. The results
+//! of tests that use a ledger (`one_writer`) are printed as a table.
+
+mod cargo_test;
+mod junit;
+mod level;
+mod nextest;
+mod stacks;
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use anyhow::{Context, bail};
+use bloodraven_server_binaries::Part;
+use bloodraven_tasks::cli::{Level, Test};
+use bloodraven_tasks::{LongTests, Workspace};
+
+use crate::helper;
+use crate::prepare::{Build, Needed, prepare};
+pub(crate) use level::Count;
+use level::{LEVELS, title};
+
+/// Setting this variable to 1 is equivalent to `--all`, for compatibility with the first release.
+const ALL_VARIABLE: &str = "BLOODRAVEN_KILL_FULL";
+
+/// Runs the levels and prints a summary. Fails if a test failed or a level could not run.
+pub(crate) fn run(workspace: &Workspace, options: &Test) -> anyhow::Result<()> {
+    if options.json {
+        return match options.filter.as_deref() {
+            Some("emergency") => helper::emergency(workspace),
+            Some(_) | None => bail!("--json requires the filter `emergency`: `cargo xtask test emergency --json`"),
+        };
+    }
+    let begin = Instant::now();
+    let (counts, long) = run_levels(workspace, options)?;
+    report(&counts);
+    let total = counts.iter().fold(Count::default(), |sum, (_, count)| sum.plus(count));
+    println!("wall time {:.0?}", begin.elapsed());
+    println!(
+        "{} passed, {} failed, {} skipped",
+        total.passed,
+        total.failed,
+        total.skipped.len()
+    );
+    for (name, reason) in &total.reasons {
+        println!("    failed {name}: {reason}");
+    }
+    if let (LongTests::Part(part), 1..) = (long, total.failed) {
+        println!(
+            "the next commit runs a different part of the long tests; rerun this part with `cargo xtask test --part {part}`"
+        );
+    }
+    if total.failed > 0 {
+        bail!("{} tests failed", total.failed);
+    }
+    Ok(())
+}
+
+/// Runs the selected levels in order, with all or part of the long tests.
+fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Level, Count)>, LongTests)> {
+    let levels: Vec<Level> = LEVELS
+        .into_iter()
+        .filter(|level| options.level.is_empty() || options.level.contains(level))
+        .collect();
+    let on_servers = levels.contains(&Level::Lab);
+    println!("On two cores the tests take about 5 minutes to build the first time, after `cargo xtask demo`.");
+    if on_servers && options.filter.is_none() {
+        let run = if options.all { "two hours" } else { "10 minutes" };
+        println!("They run for about {run}.");
+    }
+    if on_servers {
+        clear_situations(workspace)?;
+        prepare(workspace, &everything())?;
+    }
+    let nextest = !options.no_nextest && nextest::is_installed(workspace);
+    if !nextest {
+        println!("running the tests with cargo test, which is slower than cargo-nextest");
+    }
+    let all = options.all || std::env::var_os(ALL_VARIABLE).is_some_and(|value| value == "1");
+    let long = LongTests::asked_for(workspace, all, options.part);
+    if let LongTests::Part(_) = long {
+        println!("running part {long} of the long tests; `cargo xtask test --all` runs all of them");
+    }
+    let mut counts = Vec::new();
+    for level in levels {
+        println!("\n== {} ==", title(level));
+        let started = Instant::now();
+        let filter = options.filter.as_deref();
+        let count = match level {
+            Level::Unit | Level::Lab if nextest => nextest::run(workspace, level, (filter, long)),
+            Level::Unit | Level::Lab | Level::Doc => cargo_test::run(workspace, level, (filter, long)),
+            Level::Simulation => crate::sim::level(workspace, (filter, long)),
+        };
+        let mut count = count.with_context(|| format!("running the {}", title(level)))?;
+        count.elapsed = started.elapsed();
+        counts.push((level, count));
+    }
+    if on_servers && situations_folder(workspace).is_dir() {
+        helper::situations(workspace, &situations_folder(workspace))?;
+    }
+    Ok((counts, long))
+}
+
+/// The binaries and servers that the tests need.
+fn everything() -> Needed<'static> {
+    Needed {
+        what: "tests on real servers",
+        parts: &Part::TESTED,
+        build: Build::Everything,
+        release: false,
+    }
+}
+
+/// The directory where tests write their rows of the results table.
+fn situations_folder(workspace: &Workspace) -> PathBuf {
+    workspace.programs().with_file_name("situations")
+}
+
+/// Removes the previous run's rows.
+fn clear_situations(workspace: &Workspace) -> anyhow::Result<()> {
+    bloodraven_server_binaries::files::remove_all(&situations_folder(workspace))
+        .context("removing the previous test results")
+}
+
+fn report(counts: &[(Level, Count)]) {
+    println!();
+    for (level, count) in counts {
+        let Count {
+            passed,
+            failed,
+            reasons: _,
+            skipped,
+            elapsed,
+        } = count;
+        let ran = passed + failed;
+        println!(
+            "{:<26} {ran:>5} ran, {passed} passed, {failed} failed, {} skipped in {elapsed:.1?}",
+            title(*level),
+            skipped.len()
+        );
+        for (name, reason) in skipped {
+            println!("    skipped {name}: {reason}");
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Runs a test level with cargo-nextest, one process per test.
+
+use std::num::NonZero;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, bail};
+use bloodraven_tasks::cli::Level;
+use bloodraven_tasks::pulse::run_with_pulse;
+use bloodraven_tasks::{LongTests, PART_VARIABLE, SITUATIONS_VARIABLE, Workspace};
+use serde::Deserialize;
+
+use super::level::{Count, SERVER_TARGETS, ignore_reason, is_provided, provided};
+
+use super::{junit, situations_folder, stacks};
+
+/// The number of concurrent tests on real servers, as in `.config/nextest.toml`. Also the minimum for unit tests.
+const SERVER_TESTS: usize = 4;
+
+#[derive(Debug, Deserialize)]
+struct List {
+    #[serde(rename = "rust-suites")]
+    suites: std::collections::BTreeMap<String, Suite>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Suite {
+    cwd: PathBuf,
+    #[serde(default)]
+    testcases: std::collections::BTreeMap<String, TestCase>,
+}
+
+#[derive(Debug, Deserialize)]
+struct TestCase {
+    #[serde(rename = "filter-match")]
+    filter_match: FilterMatch,
+}
+
+#[derive(Debug, Deserialize)]
+struct FilterMatch {
+    status: String,
+}
+
+/// Whether cargo-nextest is installed.
+pub(crate) fn is_installed(workspace: &Workspace) -> bool {
+    let status = workspace
+        .cargo(["nextest", "--version"])
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .status();
+    status.is_ok_and(|status| status.success())
+}
+
+/// Runs the level's tests whose names contain `filter`. Without a filter, only the selected long tests run.
+pub(crate) fn run(
+    workspace: &Workspace,
+    level: Level,
+    (filter, long): (Option<&str>, LongTests),
+) -> anyhow::Result<Count> {
+    let expression = expression(level);
+    let command = |expression: &str| {
+        let mut command = nextest(workspace, "run", expression, filter);
+        command.env(PART_VARIABLE, long.to_string());
+        // Use more threads than a small machine has CPUs: many tests mostly wait, especially those on real servers.
+        let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
+        command.arg(format!("--test-threads={}", processors.max(SERVER_TESTS)));
+        // By default, each Go server would spin on all CPUs and collect garbage frequently.
+        let share = (processors / SERVER_TESTS).max(1);
+        command.env("GOMAXPROCS", share.to_string()).env("GOGC", "400");
+        command
+    };
+    let excluded = stacks::excluded(workspace, level, (filter, long))?;
+    let excluded: Vec<String> = excluded.iter().map(|name| format!(" - test(={name})")).collect();
+    let mut count = run_and_count(workspace, command(&format!("{expression}{}", excluded.concat())))?;
+    let provided = provided(level);
+    if !provided.is_empty() {
+        let named: Vec<String> = provided.iter().map(|prefix| format!("test({prefix})")).collect();
+        let only = format!("{expression} & ({})", named.join(" + "));
+        let mut command = nextest(workspace, "run", &only, filter);
+        command.args(["--run-ignored", "only"]);
+        count = count.plus(&run_and_count(workspace, command)?);
+    }
+    count.skipped = ignored(workspace, level, filter)?;
+    Ok(count)
+}
+
+/// Runs one nextest command and counts the results.
+fn run_and_count(workspace: &Workspace, mut command: Command) -> anyhow::Result<Count> {
+    command.args(["--no-fail-fast", "--no-tests=pass", "--status-level=slow"]);
+    let results = junit::path(workspace);
+    // Remove any stale report from an earlier run.
+    let _ = std::fs::remove_file(&results);
+    let status = run_with_pulse(command, "building and running tests").context("running cargo nextest")?;
+    let Some(count) = junit::read(&results)? else {
+        bail!("nextest exited with {status} without writing a JUnit report");
+    };
+    if !status.success() && count.failed == 0 {
+        bail!("nextest failed with {status} although no test failed");
+    }
+    Ok(count)
+}
+
+/// The level's tests in nextest's filter language.
+fn expression(level: Level) -> String {
+    let server_tests = format!("({})", server_tests());
+    if level == Level::Lab {
+        server_tests
+    } else {
+        format!("not {server_tests}")
+    }
+}
+
+fn nextest(workspace: &Workspace, verb: &str, expression: &str, filter: Option<&str>) -> Command {
+    let mut command = workspace.cargo(["nextest", verb, "--workspace", "-E", expression]);
+    command.args(filter);
+    command.env("BLOODRAVEN_PROGRAMS", workspace.programs());
+    command.env(SITUATIONS_VARIABLE, situations_folder(workspace));
+    command
+}
+
+/// Test targets that need real servers, in nextest's filter language.
+fn server_tests() -> String {
+    format!("kind(test) & binary(/^({}|e2e.*)$/)", SERVER_TARGETS.join("|"))
+}
+
+/// Lists the tests marked `#[ignore]`. Nextest's own skipped count includes other levels, so it cannot be used.
+fn ignored(workspace: &Workspace, level: Level, filter: Option<&str>) -> anyhow::Result<Vec<(String, String)>> {
+    let output = nextest(workspace, "list", &expression(level), filter)
+        .args(["--run-ignored", "only", "--message-format", "json"])
+        .stderr(Stdio::null())
+        .output()
+        .context("listing tests")?;
+    if !output.status.success() {
+        bail!("cargo nextest list failed with {}", output.status);
+    }
+    let list: List = serde_json::from_slice(&output.stdout).context("reading the list of tests")?;
+    let provided = provided(level);
+    let of_suite = |(name, suite): (String, Suite)| {
+        let ignored = suite
+            .testcases
+            .into_iter()
+            .filter(|(name, test)| test.filter_match.status == "matches" && !is_provided(&provided, name));
+        ignored.map(move |(test, _)| {
+            let reason = ignore_reason(&suite.cwd, &test).unwrap_or_else(|| "marked #[ignore]".to_owned());
+            (format!("{name} {test}"), reason)
+        })
+    };
+    Ok(list.suites.into_iter().flat_map(of_suite).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The nextest configuration applies the same concurrency limit when nextest is run directly.
+    #[test]
+    fn nextest_itself_knows_the_tests_on_servers() {
+        let config = include_str!("../../../../../.config/nextest.toml");
+        assert!(
+            config.contains(&format!("filter = '{}'", server_tests())),
+            "{}",
+            server_tests()
+        );
+        assert!(config.contains(&format!("servers = {{ max-threads = {SERVER_TESTS} }}")));
+    }
+}

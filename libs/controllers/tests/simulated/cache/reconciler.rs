@@ -1,0 +1,147 @@
+//! The work on the caches outside a takeover: the check in admission, and promotions between runs.
+
+use super::*;
+
+/// Admission attaches a detached target and reconnects a stalled one; a dead target is refused or skipped, depending on
+/// the policy. spec: X-CCH-02
+#[test]
+fn admission_repairs_the_cache() {
+    type Trouble = fn(&mut SimCacheServer);
+    let detached: Trouble = |server| (server.follows, server.history, server.offset) = (None, 7, 0);
+    let stalled: Trouble = |server| server.offset = 3;
+    let dead: Trouble = |server| server.answers = CacheAnswers::Gone;
+    for (trouble, policy, expected) in [
+        (detached, Fail, Some(false)),
+        (stalled, Fail, Some(false)),
+        (dead, Proceed, Some(true)),
+        (dead, Fail, None),
+    ] {
+        let scene = Scene::new(policy);
+        scene.tend(2);
+        scene.caches.state().promoter = Some(Default::default());
+        scene.world.bring_to(Phase::Admitting);
+        scene.change(TARGET, trouble);
+        let is_skipped = match carry_out(&scene.world) {
+            Fact::Granted(granted) => Some(granted.cache_skip_reason.is_some()),
+            Fact::Refused(_) => None,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(is_skipped, expected);
+        let caches = scene.caches.state();
+        assert_eq!(caches.servers[&SiteName::new(TARGET)].offset, caches.acknowledged);
+    }
+}
+
+/// A slow API server does not make a replica that is briefly behind count as stalled. spec: X-CCH-02
+#[test]
+fn a_slow_api_server_is_no_stalled_link() {
+    let mut scene = Scene::new(Fail);
+    scene.tend(2);
+    scene.labels.list_time = Duration::from_secs(3);
+    scene.change(TARGET, |server| server.offset -= 1);
+    let DragonflyPromoter(ctx) = scene.promoter();
+    let inquiry = CacheInquiry::new(&scene.world.group().key, &SOURCE.into(), &TARGET.into(), true);
+    let replicating = async {
+        scene.world.time.sleep(Duration::from_secs(1)).await;
+        scene.change(TARGET, |server| server.offset += 1);
+    };
+    let checking = Box::pin(check_cache(&ctx, &inquiry, |_| async {}));
+    let (obstacle, ()) = scene
+        .world
+        .run(async { futures::join!(checking, replicating) })
+        .unwrap();
+    assert_eq!(obstacle, None);
+}
+
+/// If the process exits at any point while promoting a replica marked as superseded, that replica still ends as the
+/// only master. spec: PF-TOP-08
+#[test]
+fn a_promotion_survives_every_crash() {
+    for awaits in 0..400 {
+        let scene = Scene::new(Proceed);
+        scene.tend(2);
+        scene.world.state().edit(|group| {
+            for site in group
+                .status
+                .dragonfly
+                .as_mut()
+                .unwrap()
+                .sites
+                .iter_mut()
+                .filter(|site| site.name != SOURCE)
+            {
+                site.stale_reason = Some(StaleReason::Superseded);
+            }
+        });
+        scene.change(SOURCE, |server| server.answers = CacheAnswers::Gone);
+        let (DragonflyPromoter(ctx), mut reconciler) = (scene.promoter(), CacheReconciler::default());
+        let passes = Box::pin(async {
+            for _ in 0..3 {
+                reconciler.reconcile(&ctx, &scene.world.group()).await;
+            }
+        });
+        let is_over = scene.world.run(EndedAfter::after(awaits, passes)).unwrap().is_some();
+        scene.tend(6);
+        let master = scene.world.group().status.dragonfly.unwrap().active_site;
+        assert_eq!(master, Some(SiteName::new(TARGET)), "{awaits}");
+        assert_eq!(
+            scene.caches.state().servers[&SiteName::new(PEER)].follows,
+            master,
+            "{awaits}"
+        );
+        if is_over {
+            return;
+        }
+    }
+    panic!("a promotion with more awaits than expected");
+}
+
+/// An unresponsive master is replaced only once its pod is deleted. report: B65
+#[test]
+fn a_deleted_pod_is_gone() {
+    let scene = Scene::new(Proceed);
+    scene.tend(2);
+    scene.change(SOURCE, |server| server.answers = CacheAnswers::No);
+    for (is_deleted, master) in [(false, SOURCE), (true, TARGET)] {
+        scene.labels.deleted.store(is_deleted, Ordering::Relaxed);
+        scene.tend(5);
+        assert_eq!(
+            scene.world.group().status.dragonfly.unwrap().active_site,
+            Some(SiteName::new(master))
+        );
+    }
+}
+
+/// After an emergency failover of MySQL, the cache follows by takeover if its master responds, and otherwise by
+/// promoting the replica as it is. spec: PF-TOP-08
+#[test]
+fn the_cache_follows_an_emergency() {
+    for lives in [true, false] {
+        let scene = Scene::new(Proceed);
+        scene.tend(2);
+        let now = scene.world.wall_clock();
+        scene.world.state().edit(|group| {
+            group.status.active_site = Some(SiteName::new(TARGET));
+            group.status.last_failover = Some(FailoverRecord {
+                time: now,
+                target: SiteName::new(TARGET),
+                promotion_gtid_executed: None,
+            });
+        });
+        if !lives {
+            scene.change(SOURCE, |server| server.answers = CacheAnswers::No);
+        }
+        scene.tend(8);
+        assert_eq!(scene.caches.violations(), Vec::<String>::new(), "lives: {lives}");
+        let group = scene.world.group();
+        let status = group.status.dragonfly.as_deref().unwrap();
+        assert_eq!(status.active_site, Some(SiteName::new(TARGET)), "lives: {lives}");
+        let follows = |site: &str| scene.caches.state().servers[&SiteName::new(site)].follows.clone();
+        assert_eq!(follows(TARGET), None, "lives: {lives}");
+        assert_eq!(
+            follows(PEER),
+            Some(SiteName::new(TARGET)),
+            "the other replica is attached"
+        );
+    }
+}

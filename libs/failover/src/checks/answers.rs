@@ -1,0 +1,56 @@
+//! The results of probing every site of a group.
+
+use std::collections::BTreeMap;
+
+use bloodraven_types::group::SiteSpec;
+use bloodraven_types::observation::ServerObservation;
+use bloodraven_types::{Group, SiteName};
+
+use crate::fitness::must_respond;
+
+/// One site's probe result: an observation, or the error text.
+pub type Answer = Result<ServerObservation, String>;
+
+/// The probe results by site.
+pub type Answers = BTreeMap<SiteName, Answer>;
+
+pub(crate) fn answered<'a>(answers: &'a Answers, site: &SiteName) -> Option<&'a ServerObservation> {
+    answers.get(site).and_then(|answer| answer.as_ref().ok())
+}
+
+pub(crate) fn silent_readers(group: &Group, answers: &Answers) -> Vec<SiteName> {
+    let silent = |site: &&SiteSpec| !must_respond(group, site) && answers.get(&site.name).is_some_and(Result::is_err);
+    group
+        .spec
+        .sites
+        .iter()
+        .filter(silent)
+        .map(|site| site.name.clone())
+        .collect()
+}
+
+/// The probe results of a run's peers, which are all sites that the caller did not exclude.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Peers {
+    /// Peers that are writable.
+    pub writable: Vec<SiteName>,
+    /// Peers that must respond but did not, each with its error.
+    pub unreadable: Vec<(SiteName, String)>,
+    /// Readers and paused sites that did not respond.
+    pub silent_readers: Vec<SiteName>,
+}
+
+/// Classifies the probe results of all sites that are not in `except`.
+pub fn peers(group: &Group, except: &[&SiteName], answers: &Answers) -> Peers {
+    let mut peers = Peers::default();
+    for site in group.spec.sites.iter().filter(|site| !except.contains(&&site.name)) {
+        match answers.get(&site.name) {
+            Some(Ok(answer)) if answer.is_writable() => peers.writable.push(site.name.clone()),
+            Some(Ok(_)) => {}
+            Some(Err(error)) if must_respond(group, site) => peers.unreadable.push((site.name.clone(), error.clone())),
+            None if must_respond(group, site) => peers.unreadable.push((site.name.clone(), "not probed".to_owned())),
+            Some(Err(_)) | None => peers.silent_readers.push(site.name.clone()),
+        }
+    }
+    peers
+}

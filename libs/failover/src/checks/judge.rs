@@ -1,0 +1,499 @@
+//! Evaluates live probe results: whether the claim can be granted, whether the pre-write gate passes, and how far an
+//! interrupted promotion got.
+//!
+//! These functions only interpret probe results. They send no queries.
+
+use std::collections::BTreeMap;
+
+use bloodraven_gtid::GtidSet;
+use bloodraven_types::fact::{Granted, Waiting};
+use bloodraven_types::group::SiteSpec;
+use bloodraven_types::observation::ServerObservation;
+use bloodraven_types::{Group, Reason, ServerUuid, SiteName, SiteRole, WaitReason};
+
+use crate::checks::answers::{answered, silent_readers};
+use crate::checks::gtids;
+use crate::fitness::annotations::pause_advice;
+use crate::fitness::must_respond;
+
+pub use crate::checks::answers::{Answer, Answers, Peers, peers};
+
+/// The result of the admission probes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Grant {
+    /// The claim can be taken.
+    Granted(Granted),
+    /// The run must keep waiting.
+    Waiting(Waiting),
+}
+
+/// Evaluates the admission probes (PF-ADM-11, PF-ADM-13, PF-ADM-14).
+pub fn grant(group: &Group, target: &SiteName, answers: &Answers) -> Grant {
+    match try_grant(group, target, answers) {
+        Ok(granted) => Grant::Granted(granted),
+        Err((reason, detail)) => Grant::Waiting(Waiting { reason, detail }),
+    }
+}
+
+fn try_grant(group: &Group, target: &SiteName, answers: &Answers) -> Result<Granted, (WaitReason, String)> {
+    // Check `gtid_mode` first, because it causes other problems: a replica stops at the first anonymous transaction.
+    if let Some(problem) = gtids::problem_of(answers) {
+        return Err((WaitReason::PreflightFailed, problem));
+    }
+    let (source, source_answer) = check_source(group, target, answers)?;
+    for site in group
+        .spec
+        .sites
+        .iter()
+        .filter(|site| must_respond(group, site) && site.name != *target)
+    {
+        let problem = match answers.get(&site.name) {
+            Some(Ok(_)) => continue,
+            Some(Err(error)) => format!("is unreachable: {error}; {}", pause_advice(group, &site.name)),
+            None => "was not probed".to_owned(),
+        };
+        return Err((WaitReason::PeerUnreadable, format!("site \"{}\" {problem}", site.name)));
+    }
+    let target_answer = check_target(target, answers, source_answer)?;
+    check_distinct_servers(answers)?;
+    Ok(Granted {
+        source: source.name.clone(),
+        source_server_uuid: source_answer.server_uuid,
+        target_server_uuid: target_answer.server_uuid,
+        unreachable_readers: silent_readers(group, answers),
+        warnings: Vec::new(),
+        remarks: Vec::new(),
+        time: None,
+        cache_skip_reason: None,
+    })
+}
+
+/// Returns the only writable site, which must be a candidate other than the target and must accept application writes.
+fn check_source<'a>(
+    group: &'a Group,
+    target: &SiteName,
+    answers: &'a Answers,
+) -> Result<(&'a SiteSpec, &'a ServerObservation), (WaitReason, String)> {
+    let writable: Vec<&SiteSpec> = group
+        .spec
+        .sites
+        .iter()
+        .filter(|site| answered(answers, &site.name).is_some_and(ServerObservation::is_writable))
+        .collect();
+    let source = match writable.as_slice() {
+        [] => return Err(no_source(group, target, answers)),
+        [only] if only.name == *target => {
+            return Err((
+                WaitReason::AuthorityUnsettled,
+                format!("the target \"{target}\" is writable"),
+            ));
+        }
+        [only] => *only,
+        several => {
+            let names = several
+                .iter()
+                .map(|site| site.name.as_str())
+                .collect::<Vec<_>>()
+                .join(", ");
+            return Err((
+                WaitReason::AuthorityUnsettled,
+                format!("more than one site is writable: {names}"),
+            ));
+        }
+    };
+    if source.role != SiteRole::PrimaryCandidate {
+        let detail = format!("the writable site \"{}\" is not a PrimaryCandidate", source.name);
+        return Err((WaitReason::AuthorityUnsettled, detail));
+    }
+    let Some(source_answer) = answered(answers, &source.name) else {
+        return Err(no_source(group, target, answers));
+    };
+    if !source_answer.serves_writes() {
+        let detail = format!("the source \"{}\" refuses application writes", source.name);
+        return Err((WaitReason::AuthorityUnsettled, detail));
+    }
+    Ok((source, source_answer))
+}
+
+fn no_source(group: &Group, target: &SiteName, answers: &Answers) -> (WaitReason, String) {
+    let silent = group.spec.sites.iter().find(|site| {
+        site.role.must_answer() && site.name != *target && answers.get(&site.name).is_some_and(Result::is_err)
+    });
+    match silent {
+        Some(site) => (
+            WaitReason::PeerUnreadable,
+            format!("site \"{}\" is unreachable", site.name),
+        ),
+        None => (WaitReason::AuthorityUnsettled, "no site is writable".to_owned()),
+    }
+}
+
+/// Checks that the target is a read-only replica of the source, with both threads running and no error (PF-ADM-11,
+/// reports B27, B28, B33).
+fn check_target<'a>(
+    target: &SiteName,
+    answers: &'a Answers,
+    source: &ServerObservation,
+) -> Result<&'a ServerObservation, (WaitReason, String)> {
+    let not_ready = |detail: String| (WaitReason::TargetNotReady, format!("target \"{target}\" {detail}"));
+    let answer = match answers.get(target) {
+        Some(Ok(answer)) => answer,
+        Some(Err(error)) => return Err(not_ready(format!("is unreachable: {error}"))),
+        None => return Err(not_ready("was not probed".to_owned())),
+    };
+    let [channel] = answer.channels.as_slice() else {
+        return Err(not_ready(format!(
+            "has {} replication channels, not one",
+            answer.channels.len()
+        )));
+    };
+    if let Some(error) = &channel.sql_error {
+        return Err(not_ready(format!("has an applier error: {error}")));
+    }
+    if !channel.is_running() {
+        let error = channel
+            .io_error
+            .as_ref()
+            .map(|error| format!(": {error}"))
+            .unwrap_or_default();
+        let [io, sql] =
+            [channel.io_running, channel.sql_running].map(|runs| if runs { "running" } else { "not running" });
+        return Err(not_ready(format!(
+            "is not running both replication threads (IO {io}, SQL {sql}){error}"
+        )));
+    }
+    if channel.delay_seconds > 0 {
+        return Err(not_ready(format!(
+            "has a replication delay of {}s (SOURCE_DELAY), which would extend the write outage by that long",
+            channel.delay_seconds
+        )));
+    }
+    if channel.source_uuid != Some(source.server_uuid) {
+        let followed = channel
+            .source_uuid
+            .map_or_else(|| "an unknown server".to_owned(), |uuid| uuid.to_string());
+        return Err(not_ready(format!(
+            "replicates from {followed}, not the source {}",
+            source.server_uuid
+        )));
+    }
+    Ok(answer)
+}
+
+/// Checks that all server UUIDs differ. Two sites with the same UUID are indistinguishable (report B73).
+fn check_distinct_servers(answers: &Answers) -> Result<(), (WaitReason, String)> {
+    let mut seen: BTreeMap<ServerUuid, &SiteName> = BTreeMap::new();
+    for (site, answer) in answers {
+        let Ok(answer) = answer else { continue };
+        if let Some(other) = seen.insert(answer.server_uuid, site) {
+            let detail = format!(
+                "sites \"{other}\" and \"{site}\" have the same server UUID {}",
+                answer.server_uuid
+            );
+            return Err((WaitReason::AuthorityUnsettled, detail));
+        }
+    }
+    Ok(())
+}
+
+/// The servers and the GTID set that a promotion is pinned to.
+#[derive(Clone, Copy, Debug)]
+pub struct Bound<'a> {
+    /// The fenced server.
+    pub source_server_uuid: ServerUuid,
+    /// The server to promote.
+    pub target_server_uuid: ServerUuid,
+    /// The fenced set.
+    pub fenced: &'a GtidSet,
+}
+
+/// How far an interrupted promotion got on the target, as its live state shows (PF-PRO-06).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TargetState {
+    /// The target is a different server, or has a GTID set that the run cannot have produced. The run wrote nothing.
+    Changed {
+        /// The reason to record.
+        reason: Reason,
+        /// A description of the change.
+        detail: String,
+    },
+    /// Read-only and still a replica: `STOP REPLICA` and `RESET REPLICA ALL` are next.
+    Replica,
+    /// Read-only, without a channel, holding exactly the fenced set: the gate is next.
+    Detached,
+    /// Writable without a channel, holding the fenced set and nothing but its own transactions beyond it.
+    Opened,
+    /// Writable in a way that the run cannot explain.
+    Unexplained {
+        /// A description of the state.
+        detail: String,
+    },
+}
+
+/// Classifies the target from one live read.
+pub fn target_state(target: &ServerObservation, bound: Bound<'_>) -> TargetState {
+    if target.server_uuid != bound.target_server_uuid {
+        return TargetState::Changed {
+            reason: Reason::TargetChanged,
+            detail: format!(
+                "the target is server {}, not {}",
+                target.server_uuid, bound.target_server_uuid
+            ),
+        };
+    }
+    let Ok(executed) = target.gtid_executed.parse::<GtidSet>() else {
+        let detail = format!("the target's set cannot be parsed: {:?}", target.gtid_executed);
+        return TargetState::Changed {
+            reason: Reason::InvalidGTID,
+            detail,
+        };
+    };
+    if target.is_writable() {
+        return writable_state(target, &executed, bound);
+    }
+    if !executed.contains(bound.fenced) {
+        let missing = bound.fenced.subtract(&executed);
+        let detail = format!(
+            "the target lacks {} transactions of the fenced set: {missing}",
+            missing.count()
+        );
+        return TargetState::Changed {
+            reason: Reason::TargetChanged,
+            detail,
+        };
+    }
+    let extra = executed.subtract(bound.fenced);
+    if !extra.is_empty() {
+        let detail = format!(
+            "the target holds {} transactions outside the fenced set: {extra}",
+            extra.count()
+        );
+        return TargetState::Changed {
+            reason: Reason::DivergentTarget,
+            detail,
+        };
+    }
+    if target.channels.is_empty() {
+        TargetState::Detached
+    } else {
+        TargetState::Replica
+    }
+}
+
+fn writable_state(target: &ServerObservation, executed: &GtidSet, bound: Bound<'_>) -> TargetState {
+    if !target.channels.is_empty() {
+        return TargetState::Unexplained {
+            detail: "the target is writable and still has a replication channel".to_owned(),
+        };
+    }
+    if !executed.contains(bound.fenced) {
+        return TargetState::Unexplained {
+            detail: "the target is writable and lacks transactions of the fenced set".to_owned(),
+        };
+    }
+    let foreign = executed
+        .subtract(bound.fenced)
+        .without(bound.target_server_uuid.as_uuid());
+    if !foreign.is_empty() {
+        let detail = format!(
+            "the target is writable and holds {} transactions from other servers: {foreign}",
+            foreign.count()
+        );
+        return TargetState::Unexplained { detail };
+    }
+    TargetState::Opened
+}
+
+/// Why the pre-write gate failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GateRefusal {
+    /// The reason to record.
+    pub reason: Reason,
+    /// A description of the failed check.
+    pub detail: String,
+    /// Sites that are writable or could not be read.
+    pub ambiguous_sites: Vec<SiteName>,
+    /// Whether a retry within the loss window may succeed, as with an unresponsive server.
+    pub transient: bool,
+    /// The reason to record instead if the target may have been written to.
+    pub after_a_write: Option<Reason>,
+}
+
+impl GateRefusal {
+    /// The reason, given whether the target may have been written to.
+    pub fn reason_when(&self, may_have_written: bool) -> Reason {
+        self.after_a_write.filter(|_| may_have_written).unwrap_or(self.reason)
+    }
+}
+
+/// The pre-write gate: checks all preconditions immediately before the target is made writable (PF-PRO-02).
+///
+/// `answers` holds the source and all peers; `target` is the pinned session's own read.
+///
+/// # Errors
+/// Returns the first check that failed.
+pub fn gate(
+    group: &Group,
+    sites: (&SiteName, &SiteName),
+    bound: Bound<'_>,
+    target: &ServerObservation,
+    answers: &Answers,
+) -> Result<Peers, GateRefusal> {
+    let (source_site, target_site) = sites;
+    promotable(group, target_site)?;
+    let refusal = |reason, detail: String| GateRefusal {
+        reason,
+        detail,
+        ambiguous_sites: Vec::new(),
+        transient: false,
+        after_a_write: None,
+    };
+    match target_state(target, bound) {
+        TargetState::Detached | TargetState::Opened => {}
+        TargetState::Replica => {
+            return Err(refusal(
+                Reason::TargetChanged,
+                "the target has a replication channel again".to_owned(),
+            ));
+        }
+        TargetState::Changed { reason, detail } => return Err(refusal(reason, detail)),
+        TargetState::Unexplained { detail } => return Err(refusal(Reason::ExecuteFailed, detail)),
+    }
+    check_source_fenced(source_site, bound, answers)?;
+    let peers = peers(group, &[source_site, target_site], answers);
+    if !peers.writable.is_empty() {
+        return Err(foreign_writers(peers.writable));
+    }
+    if let Some((site, error)) = peers.unreadable.first() {
+        let detail = format!("site \"{site}\" is unreachable: {error}");
+        let ambiguous_sites = peers.unreadable.iter().map(|(site, _)| site.clone()).collect();
+        return Err(GateRefusal {
+            ambiguous_sites,
+            transient: true,
+            ..refusal(Reason::PeerUnreadable, detail)
+        });
+    }
+    Ok(peers)
+}
+
+fn foreign_writers(sites: Vec<SiteName>) -> GateRefusal {
+    let names = sites.iter().map(SiteName::as_str).collect::<Vec<_>>().join(", ");
+    GateRefusal {
+        reason: Reason::ForeignWritable,
+        detail: format!("another site is writable: {names}"),
+        ambiguous_sites: sites,
+        transient: false,
+        after_a_write: None,
+    }
+}
+
+/// Checks that the promoted target is the only writer, using probes of the other sites made after it became writable.
+/// Any writable site is a second writer, and so is a source that has accepted writes since its fence (PF-PRO-11).
+///
+/// Returns the unresponsive sites for reporting. They do not fail the check, because the gate has just seen them
+/// read-only.
+///
+/// # Errors
+/// Returns the other sites that accept or have accepted writes.
+pub fn alone(
+    group: &Group,
+    (source, target): (&SiteName, &SiteName),
+    bound: Bound<'_>,
+    answers: &Answers,
+) -> Result<Vec<SiteName>, GateRefusal> {
+    let mut silent = Vec::new();
+    match check_source_fenced(source, bound, answers) {
+        Ok(()) => {}
+        Err(refusal) if refusal.transient => silent.push(source.clone()),
+        Err(refusal) => return Err(refusal),
+    }
+    let peers = peers(group, &[source, target], answers);
+    if peers.writable.is_empty() {
+        silent.extend(peers.unreadable.into_iter().map(|(site, _)| site));
+        silent.extend(peers.silent_readers);
+        return Ok(silent);
+    }
+    Err(foreign_writers(peers.writable))
+}
+
+/// Checks the target's role in the current spec (PF-PRO-05).
+///
+/// # Errors
+/// Fails if the target is no longer a `PrimaryCandidate`.
+pub fn promotable(group: &Group, target: &SiteName) -> Result<(), GateRefusal> {
+    match group.site(target).map(|site| site.role) {
+        Some(SiteRole::PrimaryCandidate) => Ok(()),
+        Some(SiteRole::DisasterRecovery | SiteRole::ReadOnly) | None => Err(GateRefusal {
+            reason: Reason::TargetNotPromotable,
+            detail: format!("site \"{target}\" is not a PrimaryCandidate in the current spec"),
+            ambiguous_sites: Vec::new(),
+            transient: false,
+            after_a_write: None,
+        }),
+    }
+}
+
+fn check_source_fenced(site: &SiteName, bound: Bound<'_>, answers: &Answers) -> Result<(), GateRefusal> {
+    let refusal = |reason, detail: String, transient| GateRefusal {
+        reason,
+        detail,
+        ambiguous_sites: vec![site.clone()],
+        transient,
+        after_a_write: None,
+    };
+    let source = match answers.get(site) {
+        Some(Ok(source)) => source,
+        Some(Err(error)) => {
+            return Err(refusal(
+                Reason::SourceLost,
+                format!("the source \"{site}\" is unreachable: {error}"),
+                true,
+            ));
+        }
+        None => {
+            return Err(refusal(
+                Reason::SourceLost,
+                format!("the source \"{site}\" was not probed"),
+                true,
+            ));
+        }
+    };
+    if source.server_uuid != bound.source_server_uuid {
+        let detail = format!(
+            "the source is server {}, not {}",
+            source.server_uuid, bound.source_server_uuid
+        );
+        return Err(refusal(Reason::AuthorityChanged, detail, false));
+    }
+    if !source.is_fenced() {
+        return Err(refusal(
+            Reason::SourceUnfenced,
+            format!("the source \"{site}\" is no longer read-only"),
+            false,
+        ));
+    }
+    let Ok(executed) = source.gtid_executed.parse::<GtidSet>() else {
+        return Err(refusal(
+            Reason::InvalidGTID,
+            "the source's set cannot be parsed".to_owned(),
+            false,
+        ));
+    };
+    // Transactions that originated on the target and replicated back to the source are not writes past the fence.
+    let past = executed
+        .subtract(bound.fenced)
+        .without(bound.target_server_uuid.as_uuid());
+    if past.is_empty() {
+        return Ok(());
+    }
+    let detail = format!(
+        "the source holds {} transactions past the fenced set: {past}",
+        past.count()
+    );
+    // Before the target was written to, this means that the fence was lifted and set again. Afterwards it means that
+    // there were two writers (reference, "Outcomes and reasons").
+    Err(GateRefusal {
+        after_a_write: Some(Reason::ForeignWritable),
+        ..refusal(Reason::AuthorityChanged, detail, false)
+    })
+}

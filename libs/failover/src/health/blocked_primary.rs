@@ -1,0 +1,69 @@
+//! Decides when a primary that responds but cannot commit counts as lost.
+//!
+//! A failover helps only if another site can commit. Otherwise the stall is reported and the primary keeps its role.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bloodraven_types::emergency::{LeaseSight, PrimaryLost};
+use bloodraven_types::enums::EmergencyCause;
+use bloodraven_types::fitness::SiteJob;
+use bloodraven_types::group::SiteSpec;
+use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp};
+
+use crate::fitness::{self, Stall};
+use crate::health::detection::SiteDetector;
+use crate::status::history;
+use crate::{durability, emergency};
+
+/// A new primary keeps its role for this long, or for `spec.failoverCooldown` if that is shorter. Its replicas may
+/// still be connecting, and a cause that affects all sites must not move the role back and forth.
+const SETTLING_PERIOD: Duration = Duration::from_secs(60);
+
+/// The loss to report for a primary with this stall, if an emergency failover is due.
+pub fn loss(
+    group: &Group,
+    detectors: &BTreeMap<SiteName, SiteDetector>,
+    primary: &SiteName,
+    stall: &Stall,
+    now: Timestamp,
+) -> Option<PrimaryLost> {
+    let last_failover = history::failover_record(group).ok()?;
+    let is_settling = last_failover
+        .is_some_and(|last| now < last.time.after(SETTLING_PERIOD.min(group.spec.failover_cooldown.get())));
+    if !group.spec.write_lease.enabled || !stall.exceeds_limit(group) || is_settling {
+        return None;
+    }
+    let responds = |site: &&SiteSpec| {
+        let detector = detectors.get(&site.name).filter(|_| site.name != *primary);
+        detector.is_some_and(|detector| {
+            detector.status().state == SiteState::ReadOnly && !detector.is_failing() && !detector.is_refused_by_source()
+        })
+    };
+    let others = || group.spec.sites.iter().filter(responds);
+    let can_commit = |target: &SiteSpec| {
+        let replicas = others().filter(|site| site.name != target.name);
+        let acknowledgers =
+            replicas.filter(|site| durability::could_acknowledge(group, site, &fitness::recorded(group, &site.name)));
+        acknowledgers.count() >= durability::wait_count(&group.spec).unwrap_or_default() as usize
+    };
+    let is_ready = |site: &SiteSpec| {
+        let status = fitness::status_of(group, &site.name);
+        site.role == SiteRole::PrimaryCandidate
+            && emergency::obstacle_to_promotion(&fitness::recorded(group, &site.name)).is_none()
+            && fitness::is_fit(group, &site.name, SiteJob::Donor)
+            && status.is_some_and(|status| status.sidecar_problem.is_none() && durability::can_follow(status))
+    };
+    let detector = detectors.get(primary)?;
+    others()
+        .any(|site| is_ready(site) && can_commit(site))
+        .then(|| PrimaryLost {
+            cause: EmergencyCause::NoWriter,
+            source: Some(primary.clone()),
+            source_server_uuid: detector.status().server_uuid,
+            source_gtid_set: detector.own_set(),
+            commits_blocked: true,
+            lease: LeaseSight::Unknown,
+            detail: stall.message(group),
+        })
+}

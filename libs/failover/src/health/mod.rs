@@ -1,0 +1,6 @@
+//! What the probes of the sites show: which one is the primary, and whether it is lost.
+
+pub mod blocked_primary;
+pub mod detection;
+pub mod topology;
+pub mod without_writer;

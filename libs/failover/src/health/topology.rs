@@ -1,0 +1,98 @@
+//! Derives the topology from the probes of all sites: the active site, and the replicas to repoint.
+
+use bloodraven_gtid::GtidSet;
+use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
+use bloodraven_types::group::SiteStatus;
+use bloodraven_types::{Group, GroupSpec, ServerUuid, SiteName, SiteRole, SiteState};
+
+use crate::fitness::{self, code};
+
+/// Returns the only writable site if it is promotable. Returns `None` if a second site of any role is writable.
+pub fn active_site(group: &Group, sites: &[SiteStatus]) -> Option<SiteName> {
+    let mut writable = sites.iter().filter(|site| site.state == SiteState::Writable);
+    let first = writable.next()?;
+    if writable.next().is_some() {
+        return None;
+    }
+    let site = group.spec.sites.iter().find(|site| site.name.as_str() == first.name)?;
+    match site.role {
+        SiteRole::PrimaryCandidate => Some(site.name.clone()),
+        SiteRole::DisasterRecovery | SiteRole::ReadOnly => None,
+    }
+}
+
+/// Sets a message on each site that shares its server UUID with another. Neither is fenced because of the other's state
+/// (report B73).
+pub fn report_duplicate_uuids(sites: &mut [SiteStatus]) {
+    let known: Vec<(String, Option<ServerUuid>)> = sites
+        .iter()
+        .map(|site| {
+            let answers = match site.state {
+                SiteState::Writable | SiteState::ReadOnly => true,
+                SiteState::Unknown | SiteState::Unreachable | SiteState::Saturated => false,
+            };
+            (site.name.clone(), site.server_uuid.filter(|_| answers))
+        })
+        .collect();
+    for (at, site) in sites.iter_mut().enumerate() {
+        let Some(server) = known.get(at).and_then(|(_, server)| *server) else {
+            continue;
+        };
+        let twin = known
+            .iter()
+            .find(|(name, other)| *name != site.name && *other == Some(server));
+        if let Some((twin, _)) = twin {
+            site.message = Some(one_server(&site.name, twin, server));
+        }
+    }
+}
+
+/// Describes two sites that share a server UUID, and how to fix that.
+pub fn one_server(site: &str, other: &str, server: ServerUuid) -> String {
+    format!(
+        "\"{site}\" and \"{other}\" have the same server UUID ({server}): make each site's host resolve only to its own server, and give \
+         a cloned server its own auto.cnf"
+    )
+}
+
+/// The action to take for one replica (PF-TOP-04).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Convergence {
+    /// No action. Record this state and reason.
+    Done(ConvergenceState, ConvergenceReason),
+    /// Repoint the replica to the primary. Both GTID sets must be fresh, and the replica's must be read first.
+    Repoint,
+}
+
+/// Compares a replica's current GTID set and channel with the primary's set.
+///
+/// The replica's set must be read before the primary's, so that an in-flight transaction is never mistaken for
+/// divergence (report B10).
+pub fn convergence(follower: &GtidSet, primary: &GtidSet, follows_primary: bool, running: bool) -> Convergence {
+    if !primary.contains(follower) {
+        return Convergence::Done(ConvergenceState::Blocked, ConvergenceReason::GTIDDiverged);
+    }
+    if follows_primary && running {
+        return Convergence::Done(ConvergenceState::Converged, ConvergenceReason::DirectSource);
+    }
+    Convergence::Repoint
+}
+
+/// Returns the transactions that a replica lacks and the primary has purged, if any. Replication from that primary
+/// would fail repeatedly with error 1236 (report B74).
+pub fn lost_to(follower: &GtidSet, purged: &GtidSet) -> Option<GtidSet> {
+    Some(purged.subtract(follower)).filter(|lost| !lost.is_empty())
+}
+
+/// Whether to route reads to a site: it is read-only, both threads are running, it replicates directly from the
+/// primary, and its lag is within the limit for readers. A site with unknown lag does not qualify (PF-TOP-05).
+pub fn serves_reads(spec: &GroupSpec, site: &SiteStatus) -> bool {
+    let distorts_reads = [code::PAUSED, code::UNTIL_CONDITION, code::SOURCE_HISTORY_SHRANK];
+    !distorts_reads.iter().any(|code| fitness::has(&site.problems, code))
+        && site.state == SiteState::ReadOnly
+        && site.replicating
+        && site.source_convergence_state == Some(ConvergenceState::Converged)
+        && site
+            .seconds_behind_source
+            .is_some_and(|behind| behind <= spec.replication.readers_limit())
+}

@@ -1,0 +1,446 @@
+//! Replaces the data of a site that has errant transactions, or that lacks transactions which no site can send it any
+//! more.
+//!
+//! ```text
+//! reclone-site annotation ─► judge (record) ─► survey (live) ─► claim + Preparing ─► lock out ─► Cloning ─► clone
+//!        Cloning ─► server restarts with the donor's set ─► Rejoining ─► replicates from the primary ─► Succeeded
+//! ```
+//!
+//! # Why the site is never mistaken for one with complete data
+//!
+//! A clone drops the tables first and resets the GTID set later, so for a while the server reports transactions whose
+//! data is gone. The server therefore first executes [`GIVEN_UP`], a GTID that no other server has. It then counts as
+//! diverged: it replicates from no site and is not promoted until the clone replaces its GTID set. In between it
+//! reports an empty set, which the record explains.
+//!
+//! # Why the site accepts no writes
+//!
+//! A clone cannot start under `super_read_only`. Instead, `offline_mode` and `read_only` stay `ON`, so that no
+//! application has a session or could write. The clone's session holds a lock by which sidecars and controllers
+//! distinguish this server from a writable one. Without that session, or with either variable `OFF`, the server is
+//! fenced like any other.
+
+use bloodraven_gtid::GtidSet;
+use bloodraven_types::enums::{ConvergenceReason, ConvergenceState, ReclonePhase, RecoveryState};
+use bloodraven_types::fitness::SiteJob;
+use bloodraven_types::group::ClaimKind;
+use bloodraven_types::observation::ServerObservation;
+use bloodraven_types::reclone::{GIVEN_UP, RecloneConsent};
+use bloodraven_types::{Group, Reclone, RecloneRequest, ServerUuid, SiteName, Timestamp, annotation};
+
+use crate::checks::judge::{Answer, Answers};
+use crate::durability;
+use crate::fitness::{self, code};
+use crate::ownership::claim::{self, Claim};
+
+/// The longest GTID set that the record includes, in bytes (report B07).
+const MAX_GTID_SET_BYTES: usize = 16 * 1024;
+/// The length of the GTID prefix in messages: one server UUID.
+const GTID_PREFIX_LEN: usize = 36;
+
+/// The decision on a request, based on the record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Asked {
+    /// Probe the sites, then start the reclone.
+    Begin,
+    /// The reclone is already in progress.
+    UnderWay,
+    /// A short repair must complete first.
+    Wait(String),
+    /// The request is refused. The text explains how to proceed.
+    Refuse(String),
+}
+
+/// The result of probing the sites before a reclone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Survey {
+    /// The server whose data is replaced.
+    pub server_uuid: ServerUuid,
+    /// The recipient's transactions that the primary lacks.
+    pub own: GtidSet,
+    /// The primary's transactions.
+    pub primary: GtidSet,
+    /// The possible donors: replicas first, the primary last.
+    pub donors: Vec<SiteName>,
+}
+
+/// The progress of a clone, derived from a probe of the site.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// The clone is running.
+    Copying,
+    /// The server does not respond. It is restarting with the new data, or is down.
+    Silent(String),
+    /// The clone has completed.
+    Copied,
+    /// No clone has completed, and none is running.
+    Broken,
+    /// A different server responds.
+    Replaced(ServerUuid),
+}
+
+/// The reclone in progress, if any.
+pub fn live(group: &Group) -> Option<&Reclone> {
+    group
+        .status
+        .reclone
+        .as_deref()
+        .filter(|reclone| !reclone.phase.is_terminal())
+}
+
+/// Checks a request against the record only.
+pub fn judge(group: &Group, request: &RecloneRequest, owner: &str) -> Asked {
+    let site = &request.site;
+    if group.site(site).is_none() {
+        let known: Vec<&str> = group.spec.sites.iter().map(|site| site.name.as_str()).collect();
+        return Asked::Refuse(format!("the group has no site \"{site}\"; it has {}", known.join(", ")));
+    }
+    match live(group) {
+        Some(reclone) if reclone.site == *site => return Asked::UnderWay,
+        Some(reclone) => {
+            return Asked::Refuse(format!(
+                "site \"{}\" is being recloned (started {}); retry when that reclone has completed",
+                reclone.site, reclone.start_time
+            ));
+        }
+        None => {}
+    }
+    match &group.status.active_site {
+        Some(active) if active == site => {
+            return Asked::Refuse(format!(
+                "site \"{site}\" is the primary, so its data cannot be replaced; promote another site first"
+            ));
+        }
+        Some(active) => {
+            if let Some(cause) = blocked_donor(group, active, site) {
+                return Asked::Refuse(cause);
+            }
+        }
+        None => {
+            return Asked::Refuse("the primary is unknown, so there is no donor to clone from".to_owned());
+        }
+    }
+    if fitness::is_paused(group, site) {
+        return Asked::Refuse(format!(
+            "site \"{site}\" is paused; first run: kubectl bloodraven resume {} {site}",
+            group.key.name
+        ));
+    }
+    if let Err(problem) = check_consent(group, request) {
+        return Asked::Refuse(problem);
+    }
+    check_ownership(group, owner).unwrap_or(Asked::Begin)
+}
+
+/// A donor waits for its commits in progress, so a clone from a primary whose commits hang never finishes. Under
+/// `SemiSync` the clone itself may be what makes them hang.
+fn blocked_donor(group: &Group, primary: &SiteName, recipient: &SiteName) -> Option<String> {
+    let has_other_donor = group.spec.sites.iter().any(|site| {
+        site.name != *recipient
+            && fitness::is_fit(group, &site.name, SiteJob::Donor)
+            && fitness::status_of(group, &site.name).is_some_and(|status| status.replicating)
+    });
+    if durability::lacks_ackers_without(group, recipient)
+        && (!has_other_donor || durability::is_acknowledging(group, recipient))
+    {
+        return Some(format!(
+            "too few other sites acknowledge commits, so commits and the clone would wait for each other; repair another site, or until the \
+             clone is done {}",
+            durability::async_advice(group)
+        ));
+    }
+    let stall = fitness::find(&fitness::status_of(group, primary)?.problems, code::COMMITS_BLOCKED)?;
+    (!has_other_donor).then(|| {
+        format!(
+            "\"{primary}\" is the only donor, and a clone would wait for it: {}",
+            stall.message
+        )
+    })
+}
+
+/// Checks that the administrator has seen which data will be discarded. The request must quote a prefix of the
+/// divergent GTID set in the status or, if there is none, the name of the group.
+fn check_consent(group: &Group, request: &RecloneRequest) -> Result<(), String> {
+    let site = &request.site;
+    let status = group.status.sites.iter().find(|status| status.name == site.as_str());
+    let divergent = status.and_then(|status| status.divergent_gtid.as_deref());
+    match (&request.consent, divergent) {
+        (RecloneConsent::GtidPrefix(prefix), Some(divergent)) if divergent.starts_with(prefix.as_str()) => Ok(()),
+        (RecloneConsent::Group(name), None) if *name == group.key.name => Ok(()),
+        (RecloneConsent::GtidPrefix(prefix), Some(divergent)) => Err(format!(
+            "the errant GTID set of site \"{site}\" does not begin with {prefix:?}; use {site}:gtidPrefix={}",
+            gtid_prefix(divergent)
+        )),
+        (RecloneConsent::GtidPrefix(_), None) => Err(format!(
+            "site \"{site}\" has no known errant transactions; use {site}:confirm={}",
+            group.key.name
+        )),
+        (RecloneConsent::Group(_), Some(divergent)) => Err(format!(
+            "site \"{site}\" has errant transactions that would be lost: {}; to discard them, use \
+             {site}:gtidPrefix={}",
+            abbreviate(divergent),
+            gtid_prefix(divergent)
+        )),
+        (RecloneConsent::Group(name), None) => Err(format!(
+            "{name:?} is not the name of the group; use {site}:confirm={}",
+            group.key.name
+        )),
+    }
+}
+
+fn gtid_prefix(set: &str) -> &str {
+    set.get(..GTID_PREFIX_LEN).unwrap_or(set)
+}
+
+fn abbreviate(set: &str) -> &str {
+    if set.len() > MAX_GTID_SET_BYTES {
+        gtid_prefix(set)
+    } else {
+        set
+    }
+}
+
+/// Refuses the request while another run or controller owns the sites, or soon may. A request to discard data must not
+/// wait long, because its reason may no longer apply by then.
+fn check_ownership(group: &Group, owner: &str) -> Option<Asked> {
+    let refuse = |who: String| Some(Asked::Refuse(format!("{who}; retry afterwards")));
+    if let Some(run) = claim::live_run(group) {
+        return refuse(format!(
+            "planned failover {} is in progress (phase {})",
+            run.run_id, run.phase
+        ));
+    }
+    if let Some(run) = group.status.emergency.as_deref().filter(|run| run.is_live()) {
+        return refuse(format!(
+            "emergency failover {} is in progress (phase {})",
+            run.run_id, run.phase
+        ));
+    }
+    match claim::holder(group) {
+        Claim::Free => None,
+        Claim::Other {
+            kind: ClaimKind::Recovery,
+            holder,
+        } => (holder != owner).then(|| Asked::Wait(format!("{holder} is running a repair"))),
+        Claim::Other { kind, holder } => refuse(format!("the claim is held for {kind} by {holder}")),
+        Claim::Planned { run_id } => refuse(format!("planned failover {run_id} holds the claim")),
+        Claim::Held { run_id } => refuse(claim::described(run_id)),
+    }
+}
+
+/// Checks the live responses. The primary must have been probed after the site.
+///
+/// # Errors
+/// Returns the reason why the clone cannot start.
+pub fn survey(group: &Group, site: &SiteName, answers: &Answers) -> Result<Survey, String> {
+    let answer = |name: &SiteName| match answers.get(name) {
+        Some(Ok(answer)) => Ok(answer),
+        Some(Err(error)) => Err(format!("site \"{name}\" is unreachable: {error}")),
+        None => Err(format!("site \"{name}\" was not probed")),
+    };
+    let active = group.status.active_site.as_ref().filter(|active| *active != site);
+    let active = active.ok_or_else(|| format!("no site other than \"{site}\" is known to be the primary"))?;
+    let (recipient, primary) = (answer(site)?, answer(active)?);
+    if !primary.serves_writes() {
+        return Err(format!("the primary \"{active}\" is not accepting writes"));
+    }
+    if recipient.is_writable() {
+        return Err(format!("site \"{site}\" is writable; it must be fenced first"));
+    }
+    if recipient.server_uuid == primary.server_uuid {
+        return Err(format!("sites \"{site}\" and \"{active}\" are the same server"));
+    }
+    let follower = answers.iter().find(|(name, answer)| {
+        let answer = answer.as_ref().ok();
+        **name != *site && answer.is_some_and(|answer| is_replicating_from(answer, recipient.server_uuid))
+    });
+    if let Some((follower, _)) = follower {
+        return Err(format!(
+            "site \"{follower}\" still replicates from \"{site}\"; if that replica is blocked too, reclone it first"
+        ));
+    }
+    let primary_set = parse_executed(active, primary)?;
+    let donors =
+        group.spec.sites.iter().filter(|one| {
+            one.name != *site && one.name != *active && fitness::is_fit(group, &one.name, SiteJob::Donor)
+        });
+    let donors = donors.filter(|one| {
+        let answer = answers.get(&one.name).and_then(|answer| answer.as_ref().ok());
+        answer.is_some_and(|answer| is_donor(answer, primary.server_uuid, &primary_set))
+    });
+    let mut own = executed_or_received(site, recipient)?.subtract(&primary_set);
+    if is_replicating_from(recipient, primary.server_uuid)
+        || fitness::has(&fitness::recorded(group, site), code::SOURCE_HISTORY_SHRANK)
+    {
+        // The primary's latest transactions may be visible on the recipient first. After a reset of the primary, its
+        // GTIDs are meaningless.
+        own = own.without(primary.server_uuid.as_uuid());
+    }
+    Ok(Survey {
+        server_uuid: recipient.server_uuid,
+        own,
+        donors: donors.map(|one| one.name.clone()).chain([active.clone()]).collect(),
+        primary: primary_set,
+    })
+}
+
+fn is_replicating_from(answer: &ServerObservation, source: ServerUuid) -> bool {
+    answer
+        .channels
+        .iter()
+        .any(|channel| channel.source_uuid == Some(source) && channel.io_running)
+}
+
+/// Whether a replica can be the donor instead of the primary: it is fenced, replicates from the primary without errors,
+/// and has no errant transactions.
+fn is_donor(answer: &ServerObservation, primary: ServerUuid, primary_set: &GtidSet) -> bool {
+    let [channel] = answer.channels.as_slice() else {
+        return false;
+    };
+    let own = answer.gtid_executed.parse::<GtidSet>();
+    let own = own.map(|executed| executed.subtract(primary_set).without(primary.as_uuid()));
+    answer.is_fenced()
+        && channel.is_running()
+        && channel.source_uuid == Some(primary)
+        && own.is_ok_and(|own| own.is_empty())
+}
+
+fn parse_executed(site: &SiteName, answer: &ServerObservation) -> Result<GtidSet, String> {
+    let text = &answer.gtid_executed;
+    text.parse()
+        .map_err(|error| format!("cannot parse the executed GTID set of site \"{site}\": {error}"))
+}
+
+/// The transactions that a site has executed or only received. A reclone discards all of them (X-LAST-01).
+fn executed_or_received(site: &SiteName, answer: &ServerObservation) -> Result<GtidSet, String> {
+    let mut all = parse_executed(site, answer)?;
+    for channel in &answer.channels {
+        let received = channel.retrieved_gtid_set.parse::<GtidSet>();
+        let received =
+            received.map_err(|error| format!("cannot parse the retrieved GTID set of site \"{site}\": {error}"))?;
+        all = all.union(&received);
+    }
+    Ok(all)
+}
+
+/// Creates the record of a new reclone.
+pub fn begun(request: &RecloneRequest, survey: &Survey, now: Timestamp) -> Reclone {
+    let own = survey.own.to_string();
+    Reclone {
+        site: request.site.clone(),
+        server_uuid: survey.server_uuid,
+        phase: ReclonePhase::Preparing,
+        donor: None,
+        start_time: now,
+        completion_time: None,
+        attempts: 0,
+        least_transaction_count: 0,
+        discarded_gtid: (!own.is_empty() && own.len() <= MAX_GTID_SET_BYTES).then_some(own),
+        discarded_transaction_count: count(&survey.own),
+        message: "taking the site offline and discarding its data".to_owned(),
+    }
+}
+
+/// How many transactions a set holds, as the record counts them.
+pub fn count(set: &GtidSet) -> u64 {
+    u64::try_from(set.count()).unwrap_or(u64::MAX)
+}
+
+/// Whether a server with this GTID set has started to discard its data.
+pub fn is_given_up(executed: &GtidSet) -> bool {
+    executed.contains_gtid(GIVEN_UP.as_uuid(), None, 1)
+}
+
+/// Derives the progress of the clone from a response of the site.
+pub fn progress(reclone: &Reclone, answer: &Answer) -> Progress {
+    let answer = match answer {
+        Ok(answer) => answer,
+        Err(error) => return Progress::Silent(error.clone()),
+    };
+    if answer.server_uuid != reclone.server_uuid {
+        return Progress::Replaced(answer.server_uuid);
+    }
+    if answer.clone_session.is_some() {
+        return Progress::Copying;
+    }
+    match answer.gtid_executed.parse::<GtidSet>() {
+        Ok(executed) if !is_given_up(&executed) && count(&executed) >= reclone.least_transaction_count => {
+            Progress::Copied
+        }
+        Ok(_) | Err(_) => Progress::Broken,
+    }
+}
+
+/// Whether a site's data was discarded and not replaced yet, regardless of the GTID set that it reports.
+pub fn has_no_data(group: &Group, site: &SiteName, executed: &GtidSet) -> bool {
+    let reclone = group.status.reclone.as_deref().filter(|reclone| reclone.site == *site);
+    is_given_up(executed)
+        || reclone.is_some_and(|reclone| match reclone.phase {
+            ReclonePhase::Cloning => true,
+            ReclonePhase::Failed => executed.is_empty(),
+            ReclonePhase::Preparing | ReclonePhase::Rejoining | ReclonePhase::Succeeded => false,
+        })
+}
+
+/// Explains that a site needs a reclone, or is being recloned, before it can be promoted. No request waits for that,
+/// because a clone can take hours (PF-ADM-15).
+pub fn awaited(group: &Group, site: &SiteName) -> Option<String> {
+    if let Some((_, _, detail)) = reclone_convergence(group, site) {
+        return Some(format!("site \"{site}\" must finish its reclone first: {detail}"));
+    }
+    let asked = group.annotation(annotation::RECLONE_SITE);
+    if asked.is_some_and(|value| RecloneRequest::parse(value).is_ok_and(|request| request.site == *site)) {
+        return Some(format!("a reclone of site \"{site}\" has been requested"));
+    }
+    let status = group.status.sites.iter().find(|status| status.name == site.as_str())?;
+    let why = status
+        .message
+        .as_deref()
+        .unwrap_or("it lacks transactions that the primary has purged");
+    (status.recovery_state == Some(RecoveryState::NeedsReclone))
+        .then(|| format!("site \"{site}\" needs a reclone: {why}"))
+}
+
+/// The reason why a site cannot be configured as a replica: its clone is running, a failed clone left it without data,
+/// or the primary's history shrank and replication would skip transactions.
+pub fn standing(group: &Group, site: &SiteName) -> Option<(ConvergenceState, ConvergenceReason, String)> {
+    reclone_convergence(group, site).or_else(|| {
+        let problem = fitness::find(&fitness::status_of(group, site)?.problems, code::SOURCE_HISTORY_SHRANK)?;
+        // The status may not show yet that a reclone has replaced the data.
+        let is_rejoining = live(group).is_some_and(|reclone| reclone.site == *site);
+        (!is_rejoining).then(|| {
+            (
+                ConvergenceState::Blocked,
+                ConvergenceReason::TransactionsPurged,
+                problem.message.clone(),
+            )
+        })
+    })
+}
+
+fn reclone_convergence(group: &Group, site: &SiteName) -> Option<(ConvergenceState, ConvergenceReason, String)> {
+    let reclone = group
+        .status
+        .reclone
+        .as_deref()
+        .filter(|reclone| reclone.site == *site)?;
+    match reclone.phase {
+        ReclonePhase::Preparing | ReclonePhase::Cloning => Some((
+            ConvergenceState::Pending,
+            ConvergenceReason::Recloning,
+            reclone.message.clone(),
+        )),
+        ReclonePhase::Failed => {
+            let status = group.status.sites.iter().find(|status| status.name == site.as_str());
+            let executed = status.and_then(|status| status.gtid_executed.as_deref());
+            executed.is_some_and(str::is_empty).then(|| {
+                (
+                    ConvergenceState::Blocked,
+                    ConvergenceReason::RecloneFailed,
+                    format!("the site has no data because a reclone failed: {}", reclone.message),
+                )
+            })
+        }
+        ReclonePhase::Rejoining | ReclonePhase::Succeeded => None,
+    }
+}

@@ -1,0 +1,169 @@
+//! The recovery of a former primary: its progress, and the status of the transactions that only it has (PF-TOP-03).
+
+use std::time::Duration;
+
+use bloodraven_gtid::GtidSet;
+use bloodraven_types::annotation::{EMERGENCY_CHOICE, emergency_choice};
+use bloodraven_types::enums::{
+    ConvergenceReason, ConvergenceState, DivergentTail, EmergencyOutcome, EventReason, RecoveryState,
+};
+use bloodraven_types::group::SiteStatus;
+use bloodraven_types::{EmergencyFailover, Group, SiteName, Timestamp};
+
+use crate::planned::follow_up;
+
+/// After this time from an emergency failover, a replica that lacks its former delay is assumed to have been changed by
+/// an administrator.
+const DELAY_RESTORE_WINDOW: Duration = Duration::from_secs(600);
+
+/// The recovery state of a replica, derived from the result of a convergence pass.
+pub const fn state(state: ConvergenceState, reason: ConvergenceReason) -> Option<RecoveryState> {
+    match (state, reason) {
+        (ConvergenceState::Blocked, ConvergenceReason::GTIDDiverged) => Some(RecoveryState::RecoveryBlocked),
+        (ConvergenceState::Pending, ConvergenceReason::SourceMismatch | ConvergenceReason::Recloning) => {
+            Some(RecoveryState::RecoveryInProgress)
+        }
+        (ConvergenceState::Blocked, ConvergenceReason::TransactionsPurged | ConvergenceReason::RecloneFailed) => {
+            Some(RecoveryState::NeedsReclone)
+        }
+        (
+            ConvergenceState::Blocked,
+            ConvergenceReason::DirectSource
+            | ConvergenceReason::SourceMismatch
+            | ConvergenceReason::ProbeFailed
+            | ConvergenceReason::MutationFailed
+            | ConvergenceReason::Recloning,
+        )
+        | (
+            ConvergenceState::Pending,
+            ConvergenceReason::DirectSource
+            | ConvergenceReason::ProbeFailed
+            | ConvergenceReason::MutationFailed
+            | ConvergenceReason::GTIDDiverged
+            | ConvergenceReason::TransactionsPurged
+            | ConvergenceReason::RecloneFailed,
+        )
+        | (ConvergenceState::Converged, _) => None,
+    }
+}
+
+/// Whether any client may have been told that a site's divergent transactions are durable (report B12).
+///
+/// They were never acknowledged only if the record of the emergency failover that replaced this primary proves it:
+/// enough ackers responded to cover every acknowledged transaction, and none of them had received any of the divergent
+/// ones. Stopping an acker proves nothing about its transactions. All other transactions may have been acknowledged:
+/// those of another site or server, and those known to be left behind.
+pub fn tail(group: &Group, site: &SiteName, divergent: &GtidSet) -> DivergentTail {
+    let replaced = group
+        .status
+        .emergency
+        .as_deref()
+        .filter(|run| has_replaced_primary(group, run, site));
+    let never = replaced.is_some_and(|run| {
+        let own = run
+            .source_server_uuid
+            .is_some_and(|server| divergent.without(server.as_uuid()).is_empty());
+        own && left_behind(run).is_some_and(|left| divergent.subtract(&left) == *divergent)
+    });
+    if never {
+        DivergentTail::NeverAcknowledged
+    } else {
+        DivergentTail::AcknowledgedPossible
+    }
+}
+
+/// Whether a site may drop these transactions from its relay log: the emergency failover that replaced their origin
+/// knew everything that had been acknowledged, and this site had no part in that. Keeping them would cost a delayed
+/// replica a reclone.
+pub fn may_discard_received(group: &Group, site: &SiteName, unapplied: &GtidSet) -> bool {
+    let discards = |run: &EmergencyFailover| {
+        let heard = run.ackers_heard.as_ref()?;
+        let origin = run.source_server_uuid?;
+        let is_chosen = group
+            .annotation(EMERGENCY_CHOICE)
+            .and_then(|value| emergency_choice(value, run.run_id))
+            .is_some();
+        let is_primary = run.is_live() || follow_up::last_failover_target(group) == run.target_site;
+        Some(is_primary && !is_chosen && !heard.heard.contains(site) && unapplied.without(origin.as_uuid()).is_empty())
+    };
+    delay_before_failover(group, site).is_some()
+        && group.status.emergency.as_deref().and_then(discards).unwrap_or(false)
+}
+
+/// The `SOURCE_DELAY` that the site had when the latest emergency failover surveyed it.
+pub fn delay_before_failover(group: &Group, site: &SiteName) -> Option<u64> {
+    let candidates = &group.status.emergency.as_deref()?.candidates;
+    candidates
+        .iter()
+        .find(|candidate| candidate.name == *site)?
+        .source_delay_seconds
+}
+
+/// The delay to restore on a site that is being re-pointed: the emergency failover may have suspended it to fetch
+/// transactions.
+pub fn suspended_delay(group: &Group, site: &SiteName, now: Timestamp) -> Option<u64> {
+    let result = group.status.emergency.as_deref()?.result.as_ref();
+    let is_recent = result.is_none_or(|result| now.since(result.completion_time) < DELAY_RESTORE_WINDOW);
+    delay_before_failover(group, site).filter(|_| is_recent)
+}
+
+/// Whether this emergency failover replaced `site` with full knowledge of its ackers' transactions, and no site has
+/// been promoted since.
+fn has_replaced_primary(group: &Group, run: &EmergencyFailover, site: &SiteName) -> bool {
+    let promoted = run.result.as_ref().map(|result| result.outcome) == Some(EmergencyOutcome::Promoted);
+    let last = follow_up::last_failover_target(group);
+    promoted
+        && run.ackers_heard.is_some()
+        && run.source_site.as_ref() == Some(site)
+        && last.is_some()
+        && last == run.target_site
+}
+
+/// The transactions that other sites had and the promoted site lacked. `None` if the set cannot be parsed, and so
+/// proves nothing.
+fn left_behind(run: &EmergencyFailover) -> Option<GtidSet> {
+    run.left_behind.as_deref().unwrap_or_default().parse().ok()
+}
+
+/// The Event to emit if a site's recovery state differs from the recorded one. A recorded state has already been
+/// reported, so a restarted process emits no duplicates.
+pub fn recovery_event(
+    before: Option<&SiteStatus>,
+    now: &SiteStatus,
+    primary: &SiteName,
+) -> Option<(EventReason, String)> {
+    let known = before.and_then(|before| before.recovery_state);
+    match (known, now.recovery_state) {
+        (_, Some(RecoveryState::RecoveryBlocked)) => {
+            let set = now.divergent_gtid.as_deref().unwrap_or_default();
+            if before.and_then(|before| before.divergent_gtid.as_deref()) == Some(set) {
+                return None;
+            }
+            let count = now.divergent_transaction_count.unwrap_or_default();
+            let tail = now.divergent_tail.unwrap_or(DivergentTail::AcknowledgedPossible);
+            let message = format!(
+                "site \"{}\" has {count} transactions that primary \"{primary}\" lacks ({tail}): {set}; the site is \
+                 left unchanged",
+                now.name
+            );
+            Some((EventReason::DataLossDetected, message))
+        }
+        (Some(RecoveryState::NeedsReclone), Some(RecoveryState::NeedsReclone)) => None,
+        (None | Some(_), Some(RecoveryState::NeedsReclone)) => {
+            let why = now
+                .message
+                .as_deref()
+                .unwrap_or("it lacks transactions that the primary has purged");
+            let message = format!(
+                "site \"{}\" cannot replicate from primary \"{primary}\" without a reclone: {why}",
+                now.name
+            );
+            Some((EventReason::RecloneNeeded, message))
+        }
+        (Some(_), None) if now.source_convergence_state == Some(ConvergenceState::Converged) => {
+            let message = format!("site \"{}\" is replicating from primary \"{primary}\" again", now.name);
+            Some((EventReason::RecoveryComplete, message))
+        }
+        (None | Some(_), None) | (_, Some(RecoveryState::RecoveryInProgress)) => None,
+    }
+}

@@ -1,0 +1,434 @@
+//! Checks the group's three accounts: each needs its minimal privileges, and a host from which it actually connects.
+
+use bloodraven_types::{SiteName, SiteState};
+
+use crate::facts::{Account, Server};
+use crate::finding::Finding;
+use crate::plan::{Need, Stage};
+use crate::role::{Login, Role};
+use crate::sql::{Sql, quoted};
+use crate::survey::{Propagation, View};
+
+/// A schema and the privileges on it.
+type Grant = (&'static str, Vec<&'static str>);
+
+/// The privilege needed to alter events that have another definer. `SET_USER_ID` is its name before MySQL 8.2.
+const DEFINER: [&str; 2] = ["SET_ANY_DEFINER", "SET_USER_ID"];
+
+impl Role {
+    /// The privileges that this role needs on the server.
+    fn grants(self, server: &Server, has_admin_port: bool) -> Vec<Grant> {
+        let known = |name: &&str| server.privileges.contains(*name);
+        match self {
+            Self::Controllers => {
+                let mut all = vec![
+                    "REPLICATION SLAVE",
+                    "REPLICATION CLIENT",
+                    "PROCESS",
+                    "RELOAD",
+                    "EVENT",
+                    "SYSTEM_VARIABLES_ADMIN",
+                    "SESSION_VARIABLES_ADMIN",
+                    "CONNECTION_ADMIN",
+                    "REPLICATION_SLAVE_ADMIN",
+                    "SERVICE_CONNECTION_ADMIN",
+                    "XA_RECOVER_ADMIN",
+                    "CLONE_ADMIN",
+                ];
+                all.extend(DEFINER.into_iter().find(known));
+                vec![("*", all), ("performance_schema", vec!["SELECT"])]
+            }
+            Self::Replication => vec![("*", vec!["REPLICATION SLAVE", "BACKUP_ADMIN"])],
+            Self::Sidecar => {
+                let mut all = vec!["SYSTEM_VARIABLES_ADMIN", "CONNECTION_ADMIN"];
+                all.extend(has_admin_port.then_some("SERVICE_CONNECTION_ADMIN"));
+                vec![("*", all), ("bloodraven", vec!["SELECT", "INSERT", "UPDATE"])]
+            }
+        }
+    }
+}
+
+impl Login {
+    /// Whether `account` matches this login.
+    fn is_served_by(&self, account: &Account, server: &Server) -> bool {
+        if account.user != self.user {
+            return false;
+        }
+        if let Some(from) = &self.from {
+            return account.host.eq_ignore_ascii_case(from);
+        }
+        let is_local = self.role == Role::Sidecar;
+        match account.host.as_str() {
+            "%" => true,
+            // With `skip_name_resolve`, `localhost` matches only the socket. A running sidecar shows that it connects
+            // that way.
+            "localhost" => is_local && (server.has_sidecar || !server.is_on("skip_name_resolve")),
+            "127.0.0.1" | "::1" => is_local,
+            host => {
+                !server.is_on("skip_name_resolve")
+                    || host.starts_with(|c: char| c.is_ascii_hexdigit()) && host.contains(['.', ':'])
+            }
+        }
+    }
+}
+
+/// Finds the missing and misconfigured accounts on a server.
+pub(crate) fn needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
+    let wanted = view
+        .survey
+        .logins
+        .iter()
+        .filter(|login| login.role != Role::Sidecar || view.has_lease());
+    wanted
+        .flat_map(|login| {
+            let is_usable = |account: &Account| login.is_served_by(account, server);
+            if !server.accounts.iter().any(is_usable) {
+                return vec![missing_account(view, site, server, login)];
+            }
+            // Also check the `localhost` account if another one matches, because a sidecar may connect through the
+            // socket.
+            let is_for_socket = |account: &Account| {
+                is_for_any_sidecar(login) && account.user == login.user && account.host == "localhost"
+            };
+            server
+                .accounts
+                .iter()
+                .filter(|account| is_usable(account) || is_for_socket(account))
+                .flat_map(|account| account_problems(view, site, server, login, account))
+                .collect()
+        })
+        .collect()
+}
+
+/// Whether this is the sidecar's login and no host was specified for it.
+fn is_for_any_sidecar(login: &Login) -> bool {
+    login.role == Role::Sidecar && login.from.is_none()
+}
+
+fn is_loopback(host: &str) -> bool {
+    ["localhost", "127.0.0.1", "::1"].contains(&host)
+}
+
+fn name(user: &str, host: &str) -> String {
+    format!("{}@{}", quoted(user), quoted(host))
+}
+
+/// The hosts for which to create a login's accounts: the specified host, or a default.
+///
+/// A sidecar runs next to its server, and nothing else should use its account. It connects through the socket, which is
+/// `localhost` regardless of `skip_name_resolve`, or over TCP from 127.0.0.1, which is `localhost` only without that
+/// option. A connection to `admin_address` comes from that address, which is not known here. A sidecar that connects by
+/// host name comes from its pod's address; if the sidecars of other sites do so, this one gets the same host pattern.
+fn addresses(view: &View<'_>, site: &SiteName, login: &Login) -> Vec<String> {
+    match &login.from {
+        Some(from) => vec![from.clone()],
+        None if is_for_any_sidecar(login) && !has_admin_port(view, site) => match remote_sidecar_host(view, login) {
+            Some(host) => vec![host],
+            None => ["localhost", "127.0.0.1"].map(str::to_owned).into(),
+        },
+        None => vec!["%".to_owned()],
+    }
+}
+
+/// The host pattern that admits a running sidecar that connects from outside its server's host, judged by its session
+/// or else by its accounts. A host without a wildcard is specific to one site and is skipped.
+fn remote_sidecar_host(view: &View<'_>, login: &Login) -> Option<String> {
+    let mut running = view.survey.servers.values().filter(|server| server.has_sidecar);
+    running.find_map(|server| {
+        let from = server.sidecar_from.as_deref();
+        let is_beside = match from {
+            Some(from) => is_loopback(from),
+            None => hosts(server, login).iter().any(|host| is_loopback(host)),
+        };
+        if is_beside {
+            return None;
+        }
+        let lets_in = |account: &&Account| {
+            login.is_served_by(account, server)
+                && account.host.contains('%')
+                && from.is_none_or(|from| is_like(&account.host, from))
+        };
+        let usable = server.accounts.iter().filter(lets_in);
+        // MySQL uses the account with the most specific host.
+        let closest = usable.max_by_key(|account| account.host.find('%'));
+        closest.map(|account| account.host.clone())
+    })
+}
+
+fn hosts(server: &Server, login: &Login) -> Vec<String> {
+    let own = server.accounts.iter().filter(|account| account.user == login.user);
+    own.map(|account| account.host.clone()).collect()
+}
+
+/// Whether a sidecar that connects by host name would be denied: it comes from its pod's address, but the accounts are
+/// for loopback only.
+pub(crate) fn refuses_remote_sidecar(view: &View<'_>, site: &SiteName, server: &Server) -> bool {
+    let mut logins = view.survey.logins.iter();
+    logins.find(|login| is_for_any_sidecar(login)).is_some_and(|login| {
+        let mut hosts = hosts(server, login);
+        if hosts.is_empty() {
+            hosts = addresses(view, site, login);
+        }
+        hosts.iter().all(|host| is_loopback(host))
+    })
+}
+
+fn missing_account(view: &View<'_>, site: &SiteName, server: &Server, login: &Login) -> Need {
+    let others: Vec<&Account> = server
+        .accounts
+        .iter()
+        .filter(|other| other.user == login.user)
+        .collect();
+    let accounts: Vec<String> = addresses(view, site, login)
+        .into_iter()
+        .filter(|host| !others.iter().any(|other| other.host.eq_ignore_ascii_case(host)))
+        .map(|host| name(&login.user, &host))
+        .collect();
+    let others: Vec<String> = others.into_iter().map(|other| name(&other.user, &other.host)).collect();
+    let others = if others.is_empty() {
+        String::new()
+    } else {
+        let why = if server.is_on("skip_name_resolve") {
+            "skip_name_resolve is ON, so host names do not match TCP connections"
+        } else {
+            "its host does not match the client address"
+        };
+        format!("; {} is not sufficient: {why}", others.join(", "))
+    };
+    let (role, wanted) = (login.role.as_str(), accounts.join(" and "));
+    let finding = Finding::error(format!("missing account {wanted} for the {role}{others}")).at(site);
+    if !login.has_password {
+        return without_password(view, finding, login.role);
+    }
+    let grants = login.role.grants(server, has_admin_port(view, site));
+    let statements = accounts.iter().flat_map(|account| {
+        let create = Sql::new(format!(
+            "CREATE USER IF NOT EXISTS {account} IDENTIFIED WITH caching_sha2_password BY "
+        ))
+        .password(login.role)
+        .then(" PASSWORD EXPIRE NEVER");
+        let grants = grants
+            .iter()
+            .map(move |(schema, privileges)| grant(schema, privileges, account));
+        std::iter::once(create).chain(grants)
+    });
+    view.needs_table_write(
+        finding,
+        site,
+        Stage::Tables,
+        statements.collect(),
+        Propagation::ByReplication,
+    )
+}
+
+fn has_admin_port(view: &View<'_>, site: &SiteName) -> bool {
+    view.survey
+        .group
+        .site(site)
+        .is_some_and(|spec| spec.admin_port.is_some())
+}
+
+fn without_password(view: &View<'_>, finding: Finding, role: Role) -> Need {
+    let group = &view.survey.group.key.name;
+    let fix = format!(
+        "kubectl bloodraven prepare {group} --account {}=SECRET, where SECRET holds the account's password",
+        role.as_str()
+    );
+    Need::manual(finding.with_fix(fix))
+}
+
+fn grant(schema: &str, privileges: &[&str], account: &str) -> Sql {
+    let place = if schema == "*" {
+        "*.*".to_owned()
+    } else {
+        format!("{schema}.*")
+    };
+    Sql::new(format!("GRANT {} ON {place} TO {account}", privileges.join(", ")))
+}
+
+/// Finds the problems of an existing account.
+fn account_problems(view: &View<'_>, site: &SiteName, server: &Server, login: &Login, account: &Account) -> Vec<Need> {
+    let shown = name(&account.user, &account.host);
+    let change = |finding: Finding, statements: Vec<Sql>| {
+        view.needs_table_write(
+            finding.at(site),
+            site,
+            Stage::Tables,
+            statements,
+            Propagation::ByReplication,
+        )
+    };
+    let alter = |what: &str| vec![Sql::new(format!("ALTER USER {shown} {what}"))];
+    let mut found = Vec::new();
+    for (schema, privileges) in login.role.grants(server, has_admin_port(view, site)) {
+        let has = |privilege: &&str| {
+            ["*", schema]
+                .iter()
+                .any(|place| account.granted.get(*place).is_some_and(|all| all.contains(*privilege)))
+        };
+        let lacks: Vec<&str> = privileges.into_iter().filter(|privilege| !has(privilege)).collect();
+        if !lacks.is_empty() {
+            let place = if schema == "*" {
+                String::new()
+            } else {
+                format!(" on the schema {schema}")
+            };
+            let detail = format!(
+                "account {shown} for the {} lacks {}{place}",
+                login.role.as_str(),
+                lacks.join(", ")
+            );
+            found.push(change(Finding::error(detail), vec![grant(schema, &lacks, &shown)]));
+        }
+    }
+    if account.locked {
+        found.push(change(
+            Finding::error(format!("{shown} is locked")),
+            alter("ACCOUNT UNLOCK"),
+        ));
+    }
+    if account.needs_certificate {
+        found.push(Need::manual(certificate(view, site, server, login, &shown).at(site)));
+    }
+    if account.expires && !account.expired {
+        let detail = format!("the password of {shown} has an expiry date, after which every login is denied");
+        found.push(change(Finding::warning(detail), alter("PASSWORD EXPIRE NEVER")));
+    }
+    found.extend(password(view, site, server, login, account).map(|(detail, statement)| {
+        if login.has_password {
+            change(Finding::error(detail), vec![statement])
+        } else {
+            without_password(view, Finding::error(detail).at(site), login.role)
+        }
+    }));
+    found
+}
+
+/// The finding for an account that requires a client certificate. `prepare` and `doctor` have no certificate to test it
+/// with, so they rely on whether its users are connected.
+fn certificate(view: &View<'_>, site: &SiteName, server: &Server, login: &Login, shown: &str) -> Finding {
+    let (is_shown, by_whom, fix) = match login.role {
+        Role::Controllers => (
+            are_controllers_connected(view, site),
+            "the controllers are logged in",
+            "provide a Secret with a client certificate: helm upgrade … --set mysql.tls.clientSecret=SECRET; without \
+             Helm, set mysql.tls.cert-file and mysql.tls.key-file"
+                .to_owned(),
+        ),
+        Role::Replication => {
+            let mut channels = view.survey.servers.values().flat_map(|server| &server.channels);
+            let fix = "on each replica without a certificate: STOP REPLICA IO_THREAD; CHANGE REPLICATION SOURCE TO \
+                 SOURCE_SSL = 1, SOURCE_SSL_CERT = 'FILE', SOURCE_SSL_KEY = 'FILE'; START REPLICA IO_THREAD";
+            let is_shown = channels.clone().next().is_some() && channels.all(|channel| channel.has_certificate);
+            (is_shown, "each replica has one", fix.to_owned())
+        }
+        Role::Sidecar => (
+            server.has_sidecar,
+            "the sidecar is logged in",
+            format!(
+                "set the sidecar's sidecar.tls.cert-file and sidecar.tls.key-file; a socket connection cannot present \
+                 a certificate, so in that case: ALTER USER {shown} REQUIRE NONE"
+            ),
+        ),
+    };
+    let requirement = format!("{shown} requires a client certificate (REQUIRE X509)");
+    if is_shown {
+        Finding::note(format!("{requirement}, and {by_whom}"))
+    } else {
+        Finding::warning(format!("{requirement}, and it could not be confirmed that {by_whom}")).with_fix(fix)
+    }
+}
+
+/// Whether the controllers are logged in at a site.
+fn are_controllers_connected(view: &View<'_>, site: &SiteName) -> bool {
+    let mut sites = view.survey.group.status.sites.iter();
+    let status = sites.find(|status| status.name == site.as_str());
+    view.survey.is_managed
+        && status.is_some_and(|status| match status.state {
+            SiteState::Writable | SiteState::ReadOnly => true,
+            SiteState::Unknown | SiteState::Unreachable | SiteState::Saturated => false,
+        })
+}
+
+/// Whether the server accepts this login only with a client certificate.
+pub(crate) fn requires_certificate(login: &Login, server: &Server) -> bool {
+    let mut usable = server
+        .accounts
+        .iter()
+        .filter(|account| login.is_served_by(account, server));
+    usable.clone().next().is_some() && usable.all(|account| account.needs_certificate)
+}
+
+/// Finds a problem that only setting the password fixes: an authentication plugin that is not loaded, or an expired or
+/// different password.
+fn password(
+    view: &View<'_>,
+    site: &SiteName,
+    server: &Server,
+    login: &Login,
+    account: &Account,
+) -> Option<(String, Sql)> {
+    let shown = name(&account.user, &account.host);
+    let set_password = |how: &str, end: &str| {
+        Sql::new(format!("ALTER USER {shown} IDENTIFIED {how} "))
+            .password(login.role)
+            .then(end)
+    };
+    if !server.plugins.contains(&account.plugin) {
+        let detail = format!(
+            "{shown} uses the authentication plugin {}, which is not loaded",
+            account.plugin
+        );
+        return Some((
+            detail,
+            set_password("WITH caching_sha2_password BY", " PASSWORD EXPIRE NEVER"),
+        ));
+    }
+    if account.expired {
+        return Some((
+            format!("the password of {shown} has expired"),
+            set_password("BY", " PASSWORD EXPIRE NEVER"),
+        ));
+    }
+    let refusal = view.survey.refused.get(&(site.clone(), login.role))?;
+    if !was_tried(server, account, refusal) || account.needs_certificate || account.locked {
+        return None;
+    }
+    // Retain the current password, so that clients that still use it can log in.
+    let detail = format!("the password of {shown} differs from the one provided: {refusal}");
+    Some((detail, set_password("BY", " RETAIN CURRENT PASSWORD")))
+}
+
+/// Whether the denied login was checked against this account. The error names the client host, and MySQL uses the
+/// account that matches it most specifically. The loopback accounts count as one, because they share a password and
+/// `prepare` may connect differently than the sidecar.
+fn was_tried(server: &Server, account: &Account, refusal: &str) -> bool {
+    let named = refusal.split_once(&format!("'{}'@'", account.user));
+    let Some((from, _)) = named.and_then(|(_, rest)| rest.split_once('\'')) else {
+        return account.host == "%";
+    };
+    let lets_in = |host: &str| is_like(host, from) || from == "localhost" && is_loopback(host);
+    let closest = server
+        .accounts
+        .iter()
+        .filter(|other| other.user == account.user && lets_in(&other.host))
+        .max_by_key(|other| other.host.find(['%', '_']).unwrap_or(usize::MAX));
+    closest
+        .is_some_and(|closest| closest.host == account.host || is_loopback(&closest.host) && is_loopback(&account.host))
+}
+
+/// Whether an account's host pattern, which may contain `LIKE` wildcards, matches `host`.
+fn is_like(pattern: &str, host: &str) -> bool {
+    if let Some(rest) = pattern.strip_prefix('%') {
+        let mut ends = host.char_indices().map(|(at, _)| at).chain([host.len()]);
+        return ends.any(|at| host.get(at..).is_some_and(|end| is_like(rest, end)));
+    }
+    let (mut pattern, mut host) = (pattern.chars(), host.chars());
+    match (pattern.next(), host.next()) {
+        (None, None) => true,
+        (Some(one), Some(other)) => {
+            (one == '_' || one.eq_ignore_ascii_case(&other)) && is_like(pattern.as_str(), host.as_str())
+        }
+        (Some(_), None) | (None, Some(_)) => false,
+    }
+}

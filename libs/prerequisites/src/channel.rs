@@ -1,0 +1,214 @@
+//! Checks the replication topology: each replica needs one GTID-based channel to the primary.
+
+use bloodraven_types::SiteName;
+use bloodraven_types::tls::{ChannelCertificate, ChannelTls, TlsMode};
+
+use crate::accounts;
+use crate::facts::{Channel, Server};
+use crate::finding::Finding;
+use crate::plan::{Act, Need, Stage, Step};
+use crate::role::Role;
+use crate::sql::{Sql, quoted};
+use crate::survey::View;
+use crate::variables::run;
+
+/// The maximum heartbeat period. Heartbeats distinguish a lost primary from an idle one.
+const MAX_HEARTBEAT_SECONDS: u64 = 5;
+
+/// Finds the problems in a site's replication configuration.
+pub(crate) fn needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
+    let Some((primary, source)) = view
+        .primary
+        .as_ref()
+        .and_then(|name| view.survey.servers.get_key_value(name))
+    else {
+        return Vec::new();
+    };
+    if site == primary {
+        return check_primary(site, server).into_iter().collect();
+    }
+    match server.channels.as_slice() {
+        [] => vec![check_new_replica(view, site, server, source)],
+        [_] if source.has_data && !server.has_data && source.executed.subtract(&server.executed).is_empty() => {
+            vec![needs_clone(view, site, "the server replicates")]
+        }
+        [channel] => check_channel(view, site, channel),
+        several => {
+            let detail = format!(
+                "the server has {} replication channels, but a failover repoints only one",
+                several.len()
+            );
+            let fix = "RESET REPLICA ALL FOR CHANNEL '…' for each channel whose source is not the primary";
+            vec![Need::manual(Finding::error(detail).at(site).with_fix(fix))]
+        }
+    }
+}
+
+fn check_primary(site: &SiteName, server: &Server) -> Option<Need> {
+    let channel = server.channels.first()?;
+    let detail = format!("the intended primary replicates from {}", channel.source);
+    Some(Need::manual(Finding::error(detail).at(site).with_fix(
+        "specify its source as the primary, or remove replication on this server (STOP REPLICA; RESET REPLICA ALL)",
+    )))
+}
+
+fn check_channel(view: &View<'_>, site: &SiteName, channel: &Channel) -> Vec<Need> {
+    if !channel.name.is_empty() {
+        let on = quoted(&channel.name);
+        let detail = format!("the replication channel is named {on}, but a failover repoints only the default channel");
+        let fix = format!(
+            "STOP REPLICA FOR CHANNEL {on}; RESET REPLICA ALL FOR CHANNEL {on}; then kubectl bloodraven prepare {}",
+            view.survey.group.key.name
+        );
+        return vec![Need::manual(Finding::error(detail).at(site).with_fix(fix))];
+    }
+    if !channel.errors.is_empty() {
+        let detail = format!("replication has stopped: {}", channel.errors.join("; "));
+        let fix = format!(
+            "fix the error on that server, then START REPLICA; or replace its data: kubectl bloodraven reclone {} \
+             {site} --cold",
+            view.survey.group.key.name
+        );
+        return vec![Need::manual(Finding::error(detail).at(site).with_fix(fix))];
+    }
+    let mut found = Vec::new();
+    if !channel.auto_position || channel.heartbeat_seconds > MAX_HEARTBEAT_SECONDS {
+        let detail = if channel.auto_position {
+            format!(
+                "the replication heartbeat period is {} s, which delays the detection of a lost primary",
+                channel.heartbeat_seconds
+            )
+        } else {
+            "replication uses binary log positions, which are not valid on another primary (SOURCE_AUTO_POSITION=0)"
+                .to_owned()
+        };
+        let change = "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1, SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = 86400, \
+                      SOURCE_HEARTBEAT_PERIOD = 1";
+        let statements = ["STOP REPLICA", change, "START REPLICA"];
+        // A failover sets the heartbeat when it re-points the replica, so a slow one does not stop it.
+        let rate = if channel.auto_position {
+            Finding::warning
+        } else {
+            Finding::error
+        };
+        found.push(view.automatic(
+            rate(detail).at(site),
+            replication_steps(site, statements.map(Sql::new).to_vec()),
+        ));
+    } else if !channel.runs {
+        let start = vec![Sql::new("START REPLICA")];
+        found.push(view.automatic(
+            Finding::error("replication is not running").at(site),
+            replication_steps(site, start),
+        ));
+    }
+    found
+}
+
+fn replication_steps(site: &SiteName, statements: Vec<Sql>) -> Vec<Step> {
+    let wait = Step {
+        stage: Stage::Channels,
+        site: site.clone(),
+        act: Act::AwaitReplication,
+    };
+    vec![run(Stage::Channels, site, statements), wait]
+}
+
+/// The need for a site that lacks data that replication cannot deliver.
+fn needs_clone(view: &View<'_>, site: &SiteName, how: &str) -> Need {
+    let (name, primary) = (&view.survey.group.key.name, view.primary.as_ref());
+    let detail = format!(
+        "{how}, and has no copy of the data on {}",
+        primary.map_or("", SiteName::as_str)
+    );
+    let fix = format!("kubectl bloodraven reclone {name} {site} --cold, once the controllers are running");
+    Need::manual(Finding::error(detail).at(site).with_fix(fix))
+}
+
+/// Checks a site that has no replication channel, and plans one if that is safe.
+fn check_new_replica(view: &View<'_>, site: &SiteName, server: &Server, source: &Server) -> Need {
+    let group = view.survey.group;
+    let name = &group.key.name;
+    let primary = view.primary.as_ref().map_or("", SiteName::as_str);
+    let finding = |why: &str| Finding::error(format!("the server does not replicate from {primary}{why}")).at(site);
+    let own = server.executed.subtract(&source.executed);
+    if !own.is_empty() {
+        let why = format!(
+            ", and has {} errant transactions that {primary} does not have: {own}",
+            own.count()
+        );
+        let fix = format!("kubectl bloodraven reclone {name} {site} --gtid-prefix …, which discards them");
+        return Need::manual(finding(&why).with_fix(fix));
+    }
+    // Data written before GTIDs were enabled is in no GTID set, so equal sets prove nothing. Check for tables too.
+    let has_common_history = !server.executed.is_empty();
+    if !source.purged.subtract(&server.executed).is_empty()
+        || source.has_data && !(server.has_data && has_common_history)
+    {
+        return needs_clone(view, site, &format!("the server does not replicate from {primary}"));
+    }
+    if server.has_data && !source.has_data {
+        let fix = format!("kubectl bloodraven prepare {name} --primary {site}, if this site has the data to keep");
+        return Need::manual(finding(", and has tables although the primary has none").with_fix(fix));
+    }
+    let login = view.survey.logins.iter().find(|login| login.role == Role::Replication);
+    let spec = view.primary.as_ref().and_then(|primary| group.site(primary));
+    let (Some(login), Some(spec)) = (login.filter(|login| login.has_password), spec) else {
+        let fix = format!(
+            "kubectl bloodraven prepare {name} --account replication=SECRET, where SECRET holds the account's \
+                 password"
+        );
+        return Need::manual(finding("").with_fix(fix));
+    };
+    let tls = view.survey.replication_tls;
+    if accounts::requires_certificate(login, source) && tls.is_none_or(|tls| tls.certificate.is_none()) {
+        let fix = format!(
+            "kubectl bloodraven prepare {name} --replication-cert-file FILE --replication-key-file FILE, with the \
+             paths on the host of {site}"
+        );
+        let why = format!(
+            ", and account {} requires a client certificate there (REQUIRE X509)",
+            login.user
+        );
+        return Need::manual(finding(&why).with_fix(fix));
+    }
+    let host = spec.host.trim_start_matches('[').trim_end_matches(']');
+    let change = Sql::new(format!(
+        "CHANGE REPLICATION SOURCE TO SOURCE_HOST = {}, SOURCE_PORT = {}, SOURCE_USER = {}, SOURCE_PASSWORD = ",
+        quoted(host),
+        spec.port,
+        quoted(&login.user)
+    ));
+    let change = change.password(Role::Replication).then(&format!(
+        ", SOURCE_AUTO_POSITION = 1, {}, GET_SOURCE_PUBLIC_KEY = 1, SOURCE_CONNECT_RETRY = 1, \
+         SOURCE_RETRY_COUNT = 86400, SOURCE_HEARTBEAT_PERIOD = 1",
+        tls_options(tls, source)
+    ));
+    view.automatic(
+        finding(""),
+        replication_steps(site, vec![change, Sql::new("START REPLICA")]),
+    )
+}
+
+/// The TLS options of `CHANGE REPLICATION SOURCE TO` for this source.
+fn tls_options(wanted: Option<&ChannelTls>, source: &Server) -> String {
+    let Some(tls) = wanted else {
+        return format!("SOURCE_SSL = {}", u8::from(source.certificate_end.is_some()));
+    };
+    let mut options = format!("SOURCE_SSL = {}", u8::from(tls.mode != TlsMode::Disabled));
+    if let Some(authority) = &tls.authority {
+        let checks_name = u8::from(tls.mode == TlsMode::VerifyIdentity);
+        options.push_str(&format!(
+            ", SOURCE_SSL_CA = {}, SOURCE_SSL_VERIFY_SERVER_CERT = {checks_name}",
+            quoted(authority)
+        ));
+    }
+    if let Some(ChannelCertificate { file, key }) = &tls.certificate {
+        options.push_str(&format!(
+            ", SOURCE_SSL_CERT = {}, SOURCE_SSL_KEY = {}",
+            quoted(file),
+            quoted(key)
+        ));
+    }
+    options
+}

@@ -1,0 +1,313 @@
+//! The facts of one server: the queries that collect them in one round trip, and the parsed result.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bloodraven_gtid::GtidSet;
+
+use crate::sql::quoted;
+
+/// A row, keyed by lowercase column name. `None` is SQL NULL.
+pub type Row = BTreeMap<String, Option<String>>;
+
+/// The rows of one statement.
+pub type Table = Vec<Row>;
+
+/// The facts of one server.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Server {
+    /// `SHOW GLOBAL VARIABLES`.
+    pub variables: BTreeMap<String, String>,
+    /// The variables that `SET PERSIST` has stored for the next start.
+    pub persisted: BTreeMap<String, String>,
+    /// The source of each variable's value: `COMPILED`, `DYNAMIC`, `GLOBAL`, ….
+    pub origins: BTreeMap<String, String>,
+    /// The plugins that are active.
+    pub plugins: BTreeSet<String>,
+    /// The accounts with the queried user names.
+    pub accounts: Vec<Account>,
+    /// The privileges that the server supports, in uppercase.
+    pub privileges: BTreeSet<String>,
+    /// Its replication channels.
+    pub channels: Vec<Channel>,
+    /// The `server_uuid` of each connected replica.
+    pub followers: Vec<String>,
+    /// `gtid_executed`.
+    pub executed: GtidSet,
+    /// `gtid_purged`: executed transactions that are no longer in the binary logs.
+    pub purged: GtidSet,
+    /// Whether a sidecar holds its lock.
+    pub has_sidecar: bool,
+    /// The sidecar's client host, as the server sees it.
+    pub sidecar_from: Option<String>,
+    /// The guard's event.
+    pub guard: Option<Guard>,
+    /// Whether the guard is currently running.
+    pub guard_watches: bool,
+    /// Whether the server has application tables.
+    pub has_data: bool,
+    /// The expiry of the server's TLS certificate as the server reports it. `None` without TLS.
+    pub certificate_end: Option<String>,
+    /// The number of application events that would run if the event scheduler were on.
+    pub enabled_events: u64,
+}
+
+/// An account and its privileges.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Account {
+    /// The user name.
+    pub user: String,
+    /// The host pattern from which it may connect.
+    pub host: String,
+    /// The authentication plugin.
+    pub plugin: String,
+    /// Whether it is locked.
+    pub locked: bool,
+    /// Whether its password has expired.
+    pub expired: bool,
+    /// Whether its password has a limited lifetime.
+    pub expires: bool,
+    /// Whether it requires a client certificate.
+    pub needs_certificate: bool,
+    /// Its privileges by schema; `*` for global privileges.
+    pub granted: BTreeMap<String, BTreeSet<String>>,
+}
+
+/// One replication channel.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Channel {
+    /// The channel name; empty for the default channel.
+    pub name: String,
+    /// The source, as `host:port`.
+    pub source: String,
+    /// The source's `server_uuid`, once the replica has connected.
+    pub source_uuid: String,
+    /// Whether it uses GTID auto-positioning.
+    pub auto_position: bool,
+    /// Seconds between two heartbeats.
+    pub heartbeat_seconds: u64,
+    /// Whether both threads run.
+    pub runs: bool,
+    /// Whether the applier thread runs, which it does even while the source is unreachable.
+    pub applies: bool,
+    /// The receiver and applier errors, each with its error number.
+    pub errors: Vec<String>,
+    /// Whether it presents a client certificate to the source.
+    pub has_certificate: bool,
+}
+
+/// The guard's event.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Guard {
+    /// Whether the event is enabled.
+    pub enabled: bool,
+    /// Its body.
+    pub body: String,
+}
+
+/// The queries that collect a server's facts, as one multi-statement text. `users` selects the accounts.
+pub fn questions(users: &[&str]) -> String {
+    let names = users.iter().map(|user| quoted(user)).collect::<Vec<_>>().join(", ");
+    // A grantee is written as `'user'@'host'`.
+    let grantees: Vec<String> = users
+        .iter()
+        .map(|user| format!("grantee LIKE {}", quoted(&format!("'{}'@%", like(user)))))
+        .collect();
+    let grantees = grantees.join(" OR ");
+    [
+        "SHOW GLOBAL VARIABLES".to_owned(),
+        "SELECT variable_name AS name, variable_value AS value FROM performance_schema.persisted_variables".to_owned(),
+        "SELECT variable_name AS name, variable_source AS value FROM performance_schema.variables_info".to_owned(),
+        "SELECT plugin_name AS name FROM information_schema.plugins WHERE plugin_status = 'ACTIVE'".to_owned(),
+        format!(
+            "SELECT user AS user, host AS host, plugin AS plugin, account_locked AS locked, password_expired AS expired, \
+             COALESCE(password_lifetime, @@GLOBAL.default_password_lifetime) AS lifetime, ssl_type AS ssl_type \
+             FROM mysql.user WHERE user IN ({names}) ORDER BY user, host"
+        ),
+        format!(
+            "SELECT grantee AS grantee, '*' AS place, privilege_type AS privilege FROM information_schema.user_privileges WHERE {grantees} \
+             UNION ALL SELECT grantee, table_schema, privilege_type FROM information_schema.schema_privileges WHERE {grantees}"
+        ),
+        "SHOW PRIVILEGES".to_owned(),
+        "SHOW REPLICA STATUS".to_owned(),
+        "SELECT channel_name AS name, FLOOR(heartbeat_interval) AS heartbeat FROM performance_schema.replication_connection_configuration"
+            .to_owned(),
+        "SHOW REPLICAS".to_owned(),
+        "SELECT @@GLOBAL.gtid_executed AS executed, @@GLOBAL.gtid_purged AS purged, IS_USED_LOCK('bloodraven.lease') IS NOT NULL AS sidecar, \
+         (SELECT host FROM information_schema.processlist WHERE id = IS_USED_LOCK('bloodraven.lease')) AS sidecar_from, \
+         IS_USED_LOCK('bloodraven.guard') IS NOT NULL AS watches, EXISTS (SELECT 1 FROM information_schema.tables \
+         WHERE table_type = 'BASE TABLE' AND table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema', 'bloodraven')) \
+         AS has_data, (SELECT COUNT(*) FROM information_schema.events WHERE status = 'ENABLED' AND event_schema <> 'bloodraven') AS events"
+            .to_owned(),
+        "SELECT status AS status, event_definition AS body FROM information_schema.events WHERE event_schema = 'bloodraven' \
+         AND event_name = 'lease_guard'"
+            .to_owned(),
+        "SHOW GLOBAL STATUS LIKE 'Ssl_server_not_after'".to_owned(),
+    ]
+    .join("; ")
+}
+
+fn like(text: &str) -> String {
+    text.replace('\\', "\\\\").replace('%', "\\%").replace('_', "\\_")
+}
+
+impl Server {
+    /// Parses the result sets of [`questions`].
+    ///
+    /// # Errors
+    /// Fails if a result set is missing or cannot be parsed.
+    pub fn read(answers: &[Table]) -> Result<Self, String> {
+        let [
+            variables,
+            persisted,
+            origins,
+            plugins,
+            users,
+            grants,
+            privileges,
+            status,
+            connections,
+            replicas,
+            state,
+            guard,
+            certificate,
+        ] = answers
+        else {
+            return Err(format!("expected 13 result sets, got {}", answers.len()));
+        };
+        let state = state.first().ok_or("the state query returned no row")?;
+        let set = |name: &str| {
+            let text = column_text(state, name);
+            text.parse::<GtidSet>()
+                .map_err(|error| format!("cannot parse the {name} GTID set: {error}"))
+        };
+        Ok(Self {
+            variables: pairs(variables, "variable_name", "value"),
+            persisted: pairs(persisted, "name", "value"),
+            origins: pairs(origins, "name", "value"),
+            plugins: plugins.iter().map(|row| column_text(row, "name")).collect(),
+            accounts: users.iter().map(|row| account(row, grants)).collect(),
+            privileges: privileges
+                .iter()
+                .map(|row| column_text(row, "privilege").to_ascii_uppercase())
+                .collect(),
+            channels: status.iter().map(|row| channel(row, connections)).collect(),
+            followers: replicas.iter().map(|row| column_text(row, "replica_uuid")).collect(),
+            executed: set("executed")?,
+            purged: set("purged")?,
+            has_sidecar: column_text(state, "sidecar") == "1",
+            sidecar_from: Some(without_port(&column_text(state, "sidecar_from"))).filter(|from| !from.is_empty()),
+            guard_watches: column_text(state, "watches") == "1",
+            has_data: column_text(state, "has_data") == "1",
+            enabled_events: column_text(state, "events").parse().unwrap_or(0),
+            guard: guard.first().map(|row| Guard {
+                enabled: column_text(row, "status") == "ENABLED",
+                body: column_text(row, "body"),
+            }),
+            certificate_end: certificate
+                .first()
+                .map(|row| column_text(row, "value"))
+                .filter(|end| !end.is_empty()),
+        })
+    }
+
+    /// A variable's value; empty when the server does not have it.
+    pub fn variable(&self, name: &str) -> &str {
+        self.variables.get(name).map_or("", String::as_str)
+    }
+
+    /// Whether a boolean variable is on.
+    pub fn is_on(&self, name: &str) -> bool {
+        matches!(self.variable(name), "ON" | "1")
+    }
+
+    /// Whether the server rejects all writes, including those of administrators.
+    pub fn is_fenced(&self) -> bool {
+        self.is_on("read_only") && self.is_on("super_read_only")
+    }
+}
+
+fn column_text(row: &Row, name: &str) -> String {
+    row.get(name).cloned().flatten().unwrap_or_default()
+}
+
+/// Strips the client port that a TCP session's address ends with.
+fn without_port(address: &str) -> String {
+    let (host, _) = address.rsplit_once(':').unwrap_or((address, ""));
+    host.to_owned()
+}
+
+fn pairs(rows: &[Row], name: &str, value: &str) -> BTreeMap<String, String> {
+    rows.iter()
+        .map(|row| (column_text(row, name).to_ascii_lowercase(), column_text(row, value)))
+        .collect()
+}
+
+fn account(row: &Row, grants: &[Row]) -> Account {
+    let (user, host) = (column_text(row, "user"), column_text(row, "host"));
+    let grantee = format!("'{user}'@'{host}'");
+    let mut granted = BTreeMap::<String, BTreeSet<String>>::new();
+    for grant in grants.iter().filter(|grant| column_text(grant, "grantee") == grantee) {
+        let privileges = granted.entry(column_text(grant, "place")).or_default();
+        privileges.insert(column_text(grant, "privilege").to_ascii_uppercase());
+    }
+    Account {
+        plugin: column_text(row, "plugin"),
+        locked: column_text(row, "locked") == "Y",
+        expired: column_text(row, "expired") == "Y",
+        expires: column_text(row, "lifetime") != "0",
+        needs_certificate: matches!(column_text(row, "ssl_type").as_str(), "X509" | "SPECIFIED"),
+        granted,
+        user,
+        host,
+    }
+}
+
+fn channel(row: &Row, connections: &[Row]) -> Channel {
+    let name = column_text(row, "channel_name");
+    let heartbeat = connections.iter().find(|one| column_text(one, "name") == name);
+    let applies = column_text(row, "replica_sql_running") == "Yes";
+    let error = |number: &str, text: &str| {
+        let number = column_text(row, number);
+        (number != "0" && !number.is_empty()).then(|| format!("{number}: {}", column_text(row, text)))
+    };
+    Channel {
+        source: format!(
+            "{}:{}",
+            column_text(row, "source_host"),
+            column_text(row, "source_port")
+        ),
+        source_uuid: column_text(row, "source_uuid"),
+        auto_position: column_text(row, "auto_position") == "1",
+        heartbeat_seconds: heartbeat.map_or(0, |row| column_text(row, "heartbeat").parse().unwrap_or(0)),
+        runs: column_text(row, "replica_io_running") == "Yes" && applies,
+        applies,
+        errors: [
+            error("last_io_errno", "last_io_error"),
+            error("last_sql_errno", "last_sql_error"),
+        ]
+        .into_iter()
+        .flatten()
+        .collect(),
+        // A configured certificate is presented only if the channel uses TLS.
+        has_certificate: column_text(row, "source_ssl_allowed") != "No"
+            && !column_text(row, "source_ssl_cert").is_empty(),
+        name,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A channel presents a certificate only if it names a file and uses TLS.
+    #[test]
+    fn certificates_of_channels() {
+        let of = |file: &str, is_encrypted: &str| {
+            let row = [("source_ssl_cert", file), ("source_ssl_allowed", is_encrypted)];
+            let row = row.map(|(column, value)| (column.to_owned(), Some(value.to_owned())));
+            channel(&row.into(), &[]).has_certificate
+        };
+        let file = "/etc/mysql/replica.pem";
+        assert!(of(file, "Yes") && !of(file, "No") && !of("", "Yes"));
+    }
+}

@@ -1,0 +1,100 @@
+//! A finding: one unmet failover prerequisite, and its fix.
+
+use std::fmt;
+
+use bloodraven_types::SiteName;
+use serde::Serialize;
+
+/// The severity of a finding, in report order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// A failover would fail or wait, or a server is not protected against a split brain.
+    Error,
+    /// Failover works for now, but a second failure would do harm.
+    Warning,
+    /// Informational; no action is needed.
+    Note,
+}
+
+/// One result of a check.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// The severity.
+    pub severity: Severity,
+    /// The affected site, or `None` for the whole group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub site: Option<SiteName>,
+    /// A description of the problem.
+    pub detail: String,
+    /// The command, statement or setting that fixes the problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mend: Option<String>,
+}
+
+impl Severity {
+    /// The lowercase name, for display.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Error => "error",
+            Self::Warning => "warning",
+            Self::Note => "note",
+        }
+    }
+}
+
+impl fmt::Display for Severity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl Finding {
+    /// A finding about the group.
+    pub fn new(severity: Severity, detail: impl Into<String>) -> Self {
+        Self {
+            severity,
+            site: None,
+            detail: detail.into(),
+            mend: None,
+        }
+    }
+
+    /// An error.
+    pub fn error(detail: impl Into<String>) -> Self {
+        Self::new(Severity::Error, detail)
+    }
+
+    /// A warning.
+    pub fn warning(detail: impl Into<String>) -> Self {
+        Self::new(Severity::Warning, detail)
+    }
+
+    /// A note.
+    pub fn note(detail: impl Into<String>) -> Self {
+        Self::new(Severity::Note, detail)
+    }
+
+    /// Attributes the finding to a site.
+    #[must_use]
+    pub fn at(self, site: &SiteName) -> Self {
+        Self {
+            site: Some(site.clone()),
+            ..self
+        }
+    }
+
+    /// Adds the suggested fix.
+    #[must_use]
+    pub fn with_fix(self, mend: impl Into<String>) -> Self {
+        Self {
+            mend: Some(mend.into()),
+            ..self
+        }
+    }
+}
+
+/// The severity of the worst finding.
+pub fn worst(findings: &[Finding]) -> Option<Severity> {
+    findings.iter().map(|finding| finding.severity).min()
+}

@@ -1,0 +1,452 @@
+//! Checks a group using the API server's objects: its spec and status, pods, the DNS record and certificates.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use bloodraven_types::enums::{Check, ConvergenceReason, Severity as Weight, SiteRole};
+use bloodraven_types::fitness::SiteJob;
+use bloodraven_types::group::{HELD_CONDITION, SiteSpec, SiteStatus};
+use bloodraven_types::preflight::{self, DryRun};
+use bloodraven_types::runbook::Section;
+use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
+
+use crate::facts::Server;
+use crate::finding::Finding;
+use crate::variables::option_file_fix;
+
+/// The performance schema instrument for metadata locks. A dry run's finding names it if it is disabled.
+const LOCK_INSTRUMENT: &str = "wait/lock/metadata/sql/mdl";
+const DAY: Duration = Duration::from_secs(24 * 3600);
+/// A certificate is reported within this time of its expiry.
+const CERTIFICATE_WARNING_WINDOW: Duration = Duration::from_secs(14 * 24 * 3600);
+/// The maximum tolerated clock difference between two servers.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5);
+
+/// The objects related to the group. A missing value was not checked, and `unseen` gives the reason.
+#[derive(Clone, Debug, Default)]
+pub struct Objects {
+    /// The pods of each site.
+    pub pods: Option<BTreeMap<SiteName, Pods>>,
+    /// For each site whose cache flags are visible in its pod, whether they protect Dragonfly from a restarted master.
+    pub protected_caches: BTreeMap<SiteName, bool>,
+    /// The targets of the `DNSEndpoint`. `Some(None)` if it does not exist.
+    pub dns: Option<Option<Vec<String>>>,
+    /// This machine's lookup of a record that the controllers update directly (RFC 2136), or the lookup error.
+    pub resolved: Option<Result<Vec<IpAddr>, String>>,
+    /// The namespace in which the controllers were found.
+    pub controllers: Option<String>,
+    /// The name and key of each Secret entry that the spec references but that does not exist.
+    pub missing_secrets: Vec<(String, String)>,
+    /// The result of the controllers' dry run.
+    pub answer: Option<DryRun>,
+    /// Whether a dry run was requested and the controllers did not respond.
+    pub silent: bool,
+    /// The checks that were skipped, each with its reason.
+    pub unseen: Vec<String>,
+}
+
+/// The pods of a site.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Pods {
+    /// The number of pods.
+    pub count: usize,
+    /// The number of pods with the role label `primary`.
+    pub primary: usize,
+}
+
+impl Objects {
+    /// A kubectl command in the controllers' namespace, with a placeholder if that is unknown.
+    fn controllers_command(&self, command: &str) -> String {
+        match &self.controllers {
+            Some(namespace) => format!("kubectl --namespace {namespace} {command}"),
+            None => format!("kubectl --namespace NAMESPACE {command}, with the namespace of the controllers"),
+        }
+    }
+}
+
+/// Finds every unmet failover prerequisite in the group and its objects.
+pub fn judge(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Finding> {
+    let name = &group.key.name;
+    let mut found: Vec<Finding> = group
+        .problems
+        .iter()
+        .map(|problem| Finding::error(problem.to_string()).with_fix(format!("kubectl edit mysqlfailovergroup {name}")))
+        .collect();
+    found.extend(check_automation_hold(group));
+    for status in &group.status.sites {
+        found.extend(site(group, status, now));
+    }
+    found.extend(problems(group, objects));
+    found.extend(pods(group, objects));
+    found.extend(crate::caches::judge(group, objects));
+    found.extend(dns(group, objects));
+    found.extend(check_rfc2136_record(group, objects));
+    for (secret, entry) in &objects.missing_secrets {
+        let detail = format!("the group references a Secret or key that does not exist: {secret} ({entry})");
+        let fix = format!(
+            "kubectl create secret generic {secret} --from-literal={entry}=…; if the Secret exists: kubectl edit \
+             secret {secret}"
+        );
+        found.push(Finding::error(detail).with_fix(fix));
+    }
+    if objects.silent {
+        let detail = "no topology manager is responding for this group, so failover is unavailable";
+        let inspect = objects.controllers_command("get pods,leases");
+        let fix = format!("check that the controllers are running and can reach NATS and the API server: {inspect}");
+        found.push(Finding::error(detail).with_fix(fix));
+    }
+    let answer = objects.answer.iter().flat_map(|answer| &answer.findings);
+    found.extend(answer.filter_map(|finding| from_dry_run(finding, group, objects)));
+    found.extend(
+        objects
+            .unseen
+            .iter()
+            .map(|what| Finding::note(format!("not checked: {what}"))),
+    );
+    found
+}
+
+fn check_automation_hold(group: &Group) -> Option<Finding> {
+    let by_condition = group
+        .condition(HELD_CONDITION)
+        .is_some_and(|condition| condition.status == "True");
+    (group.status.planned_failover_hold.is_some() || by_condition).then(|| {
+        let fix = format!("kubectl bloodraven explain {}", group.key.name);
+        Finding::error("an automation hold is in effect, so failover is suspended").with_fix(fix)
+    })
+}
+
+fn site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding> {
+    let site = SiteName::new(&status.name);
+    let (mut found, name) = (Vec::new(), &group.key.name);
+    let suffix = status
+        .message
+        .as_ref()
+        .map_or_else(String::new, |message| format!(": {message}"));
+    let without_answer = |fix: String| {
+        let detail = format!("the controllers report the server as {}{suffix}", status.state);
+        Finding::error(detail).at(&site).with_fix(fix)
+    };
+    match status.state {
+        SiteState::Unreachable => found.push(without_answer(format!(
+            "check that the server is running (kubectl get pods) and accepts the controllers' account (kubectl \
+             bloodraven prepare {name})"
+        ))),
+        SiteState::Saturated => found.push(without_answer(
+            "find the clients with SHOW PROCESSLIST, or raise the limit with SET PERSIST max_connections = …"
+                .to_owned(),
+        )),
+        SiteState::Unknown | SiteState::Writable | SiteState::ReadOnly => {
+            if let Some(message) = &status.message {
+                let fix = format!("kubectl bloodraven explain {name}");
+                let weigh = if is_stopped_candidate(group, status) {
+                    Finding::error
+                } else {
+                    Finding::warning
+                };
+                found.push(
+                    weigh(format!("the controllers report: {message}"))
+                        .at(&site)
+                        .with_fix(fix),
+                );
+            }
+        }
+    }
+    if let Some(problem) = &status.semi_sync_problem {
+        let fix = format!(
+            "kubectl bloodraven prepare {name}, which loads the plugins; the controllers configure the rest once \
+             enough replicas are connected"
+        );
+        let finding = Finding::error(format!("spec.durability is not in effect: {problem}"));
+        found.push(finding.at(&site).with_fix(fix));
+    }
+    if let Some(problem) = &status.sidecar_problem {
+        found.push(Finding::error(problem).at(&site).with_fix(sidecar_fix(name)));
+    }
+    if let Some(end) = status.sidecar_certificate_end {
+        let fix = format!(
+            "kubectl bloodraven prepare {name}, if prepare issued the certificate; otherwise see {}",
+            Section::CertificateEnds.link()
+        );
+        let finding = certificate("the sidecar's or the controllers' certificate", end, now);
+        found.extend(finding.map(|finding| finding.at(&site).with_fix(fix)));
+    }
+    found
+}
+
+/// Reports the fitness problems that the dry run did not. The dry run checks only one target, so another candidate's
+/// problem is rated here as a failover to that site would rate it.
+fn problems(group: &Group, objects: &Objects) -> Vec<Finding> {
+    let named = |site: &SiteName, code: &str| {
+        let mut findings = objects.answer.iter().flat_map(|answer| &answer.findings);
+        findings.any(|finding| finding.site.as_ref() == Some(site) && finding.code.as_deref() == Some(code))
+    };
+    let mut found = Vec::new();
+    for status in &group.status.sites {
+        let Some(site) = group.site(&SiteName::new(&status.name)) else {
+            continue;
+        };
+        let is_primary = group.status.active_site.as_ref() == Some(&site.name);
+        for problem in status
+            .problems
+            .iter()
+            .filter(|problem| !named(&site.name, &problem.code))
+        {
+            let job = if is_primary { SiteJob::Source } else { SiteJob::Target };
+            let rate = match site.role {
+                SiteRole::ReadOnly => Finding::note,
+                SiteRole::PrimaryCandidate if problem.prevents(job) => Finding::error,
+                SiteRole::PrimaryCandidate | SiteRole::DisasterRecovery => Finding::warning,
+            };
+            found.push(rate(format!("{}: {}", problem.code, problem.message)).at(&site.name));
+        }
+    }
+    found
+}
+
+/// Whether the site is a candidate that cannot be promoted until an administrator repairs its replication.
+fn is_stopped_candidate(group: &Group, status: &SiteStatus) -> bool {
+    let site = group.site(&SiteName::new(&status.name));
+    let has_stopped = status.source_convergence_reason.is_some_and(|reason| match reason {
+        ConvergenceReason::MutationFailed
+        | ConvergenceReason::GTIDDiverged
+        | ConvergenceReason::TransactionsPurged
+        | ConvergenceReason::RecloneFailed => true,
+        ConvergenceReason::DirectSource
+        | ConvergenceReason::SourceMismatch
+        | ConvergenceReason::ProbeFailed
+        | ConvergenceReason::Recloning => false,
+    });
+    has_stopped && site.is_some_and(|site| site.role == SiteRole::PrimaryCandidate)
+}
+
+fn sidecar_fix(group: &str) -> String {
+    format!(
+        "check that the sidecar is running (kubectl get pods); kubectl bloodraven prepare {group} creates its \
+         account, guard and certificate; see {}",
+        Section::SidecarNotReady.link()
+    )
+}
+
+/// Whether a certificate has expired or is about to.
+pub fn expires_soon(end: Timestamp, now: Timestamp) -> bool {
+    end.since(now) < CERTIFICATE_WARNING_WINDOW
+}
+
+/// The finding for a certificate that has expired or is about to. The caller adds the fix.
+fn certificate(whose: &str, end: Timestamp, now: Timestamp) -> Option<Finding> {
+    if end <= now {
+        return Some(Finding::error(format!("{whose} expired at {end}")));
+    }
+    let days = end.since(now).as_secs() / DAY.as_secs();
+    expires_soon(end, now).then(|| Finding::warning(format!("{whose} expires in {days} days, at {end}")))
+}
+
+fn pods(group: &Group, objects: &Objects) -> Vec<Finding> {
+    let Some(pods) = &objects.pods else { return Vec::new() };
+    let of = |site: &SiteName| pods.get(site).copied().unwrap_or_default();
+    let sites = &group.spec.sites;
+    if sites.iter().all(|site| of(&site.name).count == 0) {
+        let detail = "no site has pods in this namespace, so no role labels are set and no Service follows the primary";
+        let labels = sites.first().map(|site| labels(group, site)).unwrap_or_default();
+        let fix = format!(
+            "ignore this if the servers run elsewhere; otherwise label each site's pod, for example: kubectl label \
+             pod POD {labels}"
+        );
+        return vec![Finding::note(detail).with_fix(fix)];
+    }
+    let mut found = Vec::new();
+    for site in sites {
+        let seen = of(&site.name);
+        if seen.count == 0 {
+            let labels = labels(group, site);
+            let detail = "no pod has the site's labels, so its Service would have no endpoints after a failover";
+            let fix = format!("add the labels to the pod template, and until then: kubectl label pod POD {labels}");
+            found.push(Finding::error(detail).at(&site.name).with_fix(fix));
+        } else if group.status.active_site.as_ref() == Some(&site.name) && seen.primary == 0 {
+            let detail = "this site is the primary, but no pod has the label shipstream.io/role=primary, so the -primary \
+                 Service has no endpoints";
+            let inspect = objects.controllers_command("get pods");
+            let fix = format!("check that bloodraven-publisher is running: {inspect}");
+            found.push(Finding::error(detail).at(&site.name).with_fix(fix));
+        }
+    }
+    found
+}
+
+/// The labels that select a site's pods.
+fn labels(group: &Group, site: &SiteSpec) -> String {
+    if site.pod_selector.is_empty() {
+        return format!(
+            "app.kubernetes.io/name=mysql app.kubernetes.io/instance={} shipstream.io/site={}",
+            group.key.name, site.name
+        );
+    }
+    let labels = site.pod_selector.iter().map(|(key, value)| format!("{key}={value}"));
+    labels.collect::<Vec<_>>().join(" ")
+}
+
+fn dns(group: &Group, objects: &Objects) -> Option<Finding> {
+    let spec = group.spec.dns.as_ref().filter(|dns| dns.rfc2136.is_none())?;
+    let active = group
+        .status
+        .active_site
+        .as_ref()
+        .and_then(|active| group.site(active))?;
+    let (hostname, object) = (&spec.hostname, format!("dnsendpoint bloodraven-{}", group.key.name));
+    let fix = format!("check that bloodraven-publisher is running, then: kubectl get {object} -o yaml");
+    match objects.dns.as_ref()? {
+        None => Some(
+            Finding::error(format!(
+                "{object} does not exist, so {hostname} does not follow the primary"
+            ))
+            .with_fix(fix),
+        ),
+        Some(targets) if active.lb_ip.as_ref().is_some_and(|address| !targets.contains(address)) => {
+            let detail = format!(
+                "{object} points {hostname} to {}, which is not the primary's lbIP",
+                targets.join(", ")
+            );
+            Some(Finding::error(detail).with_fix(fix))
+        }
+        Some(_) => None,
+    }
+}
+
+/// Checks a record that the controllers update at a name server (RFC 2136). Only that server is authoritative; this
+/// checks the view of a client on this machine.
+fn check_rfc2136_record(group: &Group, objects: &Objects) -> Option<Finding> {
+    let hostname = &group.spec.dns.as_ref().filter(|dns| dns.rfc2136.is_some())?.hostname;
+    let active = group.status.active_site.as_ref().and_then(|active| group.site(active));
+    let wanted = active?.lb_ip.as_ref()?;
+    match objects.resolved.as_ref()? {
+        Err(error) => Some(Finding::note(format!(
+            "not checked: whether {hostname} follows the primary, because this machine cannot resolve it ({error})"
+        ))),
+        Ok(found) if wanted.parse().is_ok_and(|wanted| !found.contains(&wanted)) => {
+            let found: Vec<String> = found.iter().map(ToString::to_string).collect();
+            let detail = format!(
+                "{hostname} resolves on this machine to {}, which is not the primary's lbIP {wanted}",
+                found.join(", ")
+            );
+            let inspect = objects.controllers_command("get pods");
+            let fix = format!(
+                "wait for the record's TTL; then check that bloodraven-publisher is running, and read its log: \
+                     {inspect}"
+            );
+            Some(Finding::warning(detail).with_fix(fix))
+        }
+        Ok(_) => None,
+    }
+}
+
+/// Converts a dry-run finding. Transient blockers are omitted; `promote --dry-run` reports them.
+fn from_dry_run(finding: &preflight::Finding, group: &Group, objects: &Objects) -> Option<Finding> {
+    if let (Some(code), Some(site)) = (&finding.code, &finding.site) {
+        // The assessment's message includes the fix.
+        let rate = if finding.severity == Weight::Blocks {
+            Finding::error
+        } else {
+            Finding::warning
+        };
+        return Some(rate(format!("{code}: {}", finding.detail)).at(site));
+    }
+    let name = &group.key.name;
+    let fix = match finding.check {
+        Check::PrivilegeMissing | Check::ReplicationLoginFails => {
+            format!("kubectl bloodraven prepare {name}, with the passwords that the controllers have")
+        }
+        Check::ApiRightMissing => "helm upgrade, or without Helm: kubectl apply -f k8s/rbac".to_owned(),
+        Check::ProgramSilent => {
+            let inspect = objects.controllers_command("get pods");
+            format!("check that the controller is running and can reach NATS: {inspect}")
+        }
+        Check::BinaryLogUnusable => option_file_fix("log_bin and log_replica_updates = ON"),
+        Check::EventsDisabled => format!(
+            "kubectl bloodraven prepare {name}, which grants missing privileges; if the scheduler is OFF: SET PERSIST \
+             event_scheduler = ON"
+        ),
+        Check::FollowersNeedReclone => {
+            let site = finding.site.as_ref().map_or("SITE", SiteName::as_str);
+            format!("kubectl bloodraven reclone {name} {site} --cold")
+        }
+        Check::NotVisible if finding.detail.contains(LOCK_INSTRUMENT) => option_file_fix(&format!(
+            "performance_schema = ON and performance_schema_instrument = '{LOCK_INSTRUMENT}=ON'"
+        )),
+        Check::NotVisible => format!("kubectl bloodraven prepare {name}"),
+        // A claim failure at one site is caused by its sidecar or its guard. Skip it if the status already reports
+        // that.
+        Check::Claim
+            if finding
+                .site
+                .as_ref()
+                .is_some_and(|site| !has_sidecar_problem(group, site)) =>
+        {
+            sidecar_fix(name)
+        }
+        Check::Request
+        | Check::Claim
+        | Check::TargetLagging
+        | Check::FenceWouldBlock
+        | Check::FenceBlockedSemiSync
+        | Check::BackupLockHeld
+        | Check::TableLockHeld
+        | Check::LongTransaction
+        | Check::PreparedTransactions
+        | Check::SemiSyncAckMissing => return None,
+    };
+    let rated = match (finding.severity, finding.check) {
+        (_, Check::NotVisible) => Finding::note(&finding.detail),
+        (Weight::Blocks, _) => Finding::error(&finding.detail),
+        (Weight::Warns, _) => Finding::warning(&finding.detail),
+    };
+    let rated = rated.with_fix(fix);
+    Some(match &finding.site {
+        Some(site) => rated.at(site),
+        None => rated,
+    })
+}
+
+fn has_sidecar_problem(group: &Group, site: &SiteName) -> bool {
+    let mut sites = group.status.sites.iter();
+    sites.any(|status| status.name == site.as_str() && status.sidecar_problem.is_some())
+}
+
+/// Reports servers whose clocks differ by more than a few seconds: one clock is wrong, and their logs cannot be
+/// correlated. `clocks` are microseconds since any common instant.
+pub fn clocks(clocks: &BTreeMap<SiteName, i64>) -> Option<Finding> {
+    let (first, earliest) = clocks.iter().min_by_key(|(_, clock)| **clock)?;
+    let (last, latest) = clocks.iter().max_by_key(|(_, clock)| **clock)?;
+    let apart = Duration::from_micros(latest.saturating_sub(*earliest).unsigned_abs());
+    (apart > MAX_CLOCK_SKEW).then(|| {
+        let detail = format!("the clocks of {first} and {last} are {} s apart", apart.as_secs());
+        Finding::warning(detail).with_fix("check that NTP is running on both hosts: timedatectl timesync-status")
+    })
+}
+
+/// Reports server TLS certificates that have expired or are about to.
+pub fn server_certificates(servers: &BTreeMap<SiteName, Server>, now: Timestamp) -> Vec<Finding> {
+    let ends = servers
+        .iter()
+        .filter_map(|(site, server)| Some((site, parse_expiry(server.certificate_end.as_deref()?)?)));
+    let found = ends.filter_map(|(site, end)| {
+        let finding = certificate("the server's TLS certificate", end, now)?;
+        let fix = "replace the certificate files (SELECT @@ssl_cert, @@ssl_key), then ALTER INSTANCE RELOAD TLS";
+        Some(finding.at(site).with_fix(fix))
+    });
+    found.collect()
+}
+
+/// Parses a time such as `Dec 20 16:33:13 2036 GMT`.
+fn parse_expiry(text: &str) -> Option<Timestamp> {
+    const MONTHS: [&str; 12] = [
+        "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
+    ];
+    let words: Vec<&str> = text.split_whitespace().collect();
+    let [month, day, time, year, ..] = words.as_slice() else {
+        return None;
+    };
+    let month = MONTHS.iter().position(|name| name == month)? + 1;
+    format!("{year}-{month:02}-{day:0>2}T{time}Z").parse().ok()
+}

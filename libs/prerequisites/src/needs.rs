@@ -1,0 +1,26 @@
+//! Runs the server checks of every module.
+
+use crate::plan::Need;
+use crate::survey::{Survey, View};
+use crate::{accounts, channel, gtid, guard, identity, variables};
+
+/// Finds every prerequisite that the servers do not meet.
+pub fn needs(survey: &Survey<'_>) -> Vec<Need> {
+    let (primary, unknown) = match survey.primary() {
+        Ok(primary) => (Some(primary), None),
+        Err(finding) => (None, Some(Need::manual(finding))),
+    };
+    let view = View { survey, primary };
+    let mut found: Vec<Need> = unknown.into_iter().collect();
+    found.extend(identity::needs(&view));
+    for (site, server) in survey.servers {
+        found.extend(variables::needs(&view, site, server));
+        found.extend(accounts::needs(&view, site, server));
+    }
+    found.extend(gtid::needs(&view));
+    for (site, server) in survey.servers {
+        found.extend(channel::needs(&view, site, server));
+        found.extend(guard::needs(&view, site, server));
+    }
+    found
+}

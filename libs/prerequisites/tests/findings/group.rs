@@ -1,0 +1,360 @@
+//! Tests of the checks on a group and its related objects.
+
+use bloodraven_prerequisites::{Finding, Objects, Pods, Server, Severity, clocks, server_certificates, worst};
+use bloodraven_types::enums::Check;
+use bloodraven_types::preflight::{self, DryRun};
+use bloodraven_types::{Group, SiteName, Timestamp};
+use serde_json::{Value, json};
+
+use crate::commands;
+
+fn now() -> Timestamp {
+    "2026-04-20T14:40:00Z".parse().unwrap()
+}
+
+fn group(change: impl FnOnce(&mut Value)) -> Group {
+    let mut stored = json!({
+        "apiVersion": "shipstream.io/v1alpha1", "kind": "MysqlFailoverGroup",
+        "metadata": { "name": "orders", "namespace": "default", "uid": "u", "resourceVersion": "1" },
+        "spec": {
+            "sites": [
+                { "name": "iad", "role": "PrimaryCandidate", "host": "db-iad", "lbIP": "198.51.100.10" },
+                { "name": "pdx", "role": "PrimaryCandidate", "host": "db-pdx", "lbIP": "198.51.100.20" },
+            ],
+            "dns": { "hostname": "orders.example.com" },
+        },
+        "status": { "activeSite": "iad", "sites": [
+            { "name": "iad", "state": "writable", "sidecarCertificateEnd": "2026-09-01T00:00:00Z" },
+            { "name": "pdx", "state": "read-only" },
+        ]},
+    });
+    change(&mut stored);
+    bloodraven_crd::read(stored).unwrap()
+}
+
+fn healthy() -> Objects {
+    let pods = |primary| Pods { count: 1, primary };
+    Objects {
+        pods: Some([(SiteName::new("iad"), pods(1)), (SiteName::new("pdx"), pods(0))].into()),
+        dns: Some(Some(vec!["198.51.100.10".to_owned()])),
+        ..Objects::default()
+    }
+}
+
+/// Runs the group checks, and asserts that every error and warning suggests a command.
+fn judge_group(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Finding> {
+    let found = bloodraven_prerequisites::judge_group(group, objects, now);
+    commands::assert_fixes_have_commands(&found);
+    found
+}
+
+fn dry_run(finding: preflight::Finding) -> DryRun {
+    serde_json::from_value(json!({
+        "request": "pdx:id=1", "targetSite": "pdx", "time": "2026-04-20T14:40:00Z", "findings": [finding],
+    }))
+    .unwrap()
+}
+
+/// A healthy group has no findings. Each problem produces one finding with its severity and fix.
+#[test]
+fn each_flaw_is_found() {
+    assert_eq!(judge_group(&group(|_| ()), &healthy(), now()), []);
+    type Change = fn(&mut Value, &mut Objects);
+    let cases: [(Change, Severity, &str, &str); 13] = [
+        (
+            |stored, _| {
+                stored["status"]["sites"][1]["semiSyncProblem"] = json!("the plugin semisync_replica is not loaded")
+            },
+            Severity::Error,
+            "spec.durability is not in effect",
+            "kubectl bloodraven prepare orders",
+        ),
+        (
+            |stored, _| stored["status"]["sites"][1]["state"] = json!("unreachable"),
+            Severity::Error,
+            "unreachable",
+            "kubectl bloodraven prepare orders",
+        ),
+        (
+            |stored, _| stored["status"]["sites"][1]["state"] = json!("saturated"),
+            Severity::Error,
+            "saturated",
+            "SHOW PROCESSLIST",
+        ),
+        (
+            |stored, _| stored["status"]["sites"][0]["sidecarCertificateEnd"] = json!("2026-04-24T14:40:00Z"),
+            Severity::Warning,
+            "expires in 4 days",
+            "kubectl bloodraven prepare orders, if prepare issued",
+        ),
+        (
+            |stored, _| stored["status"]["sites"][0]["sidecarCertificateEnd"] = json!("2026-04-20T14:39:00Z"),
+            Severity::Error,
+            "expired at",
+            "kubectl bloodraven prepare orders, if prepare issued",
+        ),
+        (
+            |_, seen| seen.pods.as_mut().unwrap().retain(|site, _| site.as_str() == "iad"),
+            Severity::Error,
+            "no pod has the site's labels",
+            "shipstream.io/site=pdx",
+        ),
+        (
+            |_, seen| seen.pods.as_mut().unwrap().clear(),
+            Severity::Note,
+            "no site has pods",
+            "kubectl label pod POD app.kubernetes.io/name=mysql",
+        ),
+        (
+            |_, seen| seen.dns = Some(Some(vec!["198.51.100.20".to_owned()])),
+            Severity::Error,
+            "not the primary's lbIP",
+            "bloodraven-publisher",
+        ),
+        (
+            |_, seen| seen.dns = Some(None),
+            Severity::Error,
+            "does not follow the primary",
+            "bloodraven-publisher",
+        ),
+        (
+            |_, seen| seen.silent = true,
+            Severity::Error,
+            "no topology manager is responding",
+            "get pods,leases",
+        ),
+        (
+            |_, seen| seen.missing_secrets = vec![("orders-dns".to_owned(), "secret".to_owned())],
+            Severity::Error,
+            "orders-dns (secret)",
+            "kubectl create secret generic orders-dns --from-literal=secret=",
+        ),
+        (
+            |_, seen| {
+                let finding =
+                    preflight::Finding::blocks(Check::ProgramSilent, "bloodraven-fencer does not answer on the bus");
+                seen.answer = Some(dry_run(finding));
+            },
+            Severity::Error,
+            "bloodraven-fencer",
+            "can reach NATS",
+        ),
+        (
+            |_, seen| seen.unseen = vec!["the sites' pods (forbidden)".to_owned()],
+            Severity::Note,
+            "not checked: the sites' pods",
+            "",
+        ),
+    ];
+    for (change, severity, detail, mend) in cases {
+        let mut objects = healthy();
+        let group = group(|stored| change(stored, &mut objects));
+        let found = judge_group(&group, &objects, now());
+        let [finding] = found.as_slice() else {
+            panic!("{detail}: {found:#?}")
+        };
+        assert_eq!(finding.severity, severity, "{finding:?}");
+        assert!(finding.detail.contains(detail), "{finding:?}");
+        assert!(finding.mend.clone().unwrap_or_default().contains(mend), "{finding:?}");
+    }
+}
+
+/// A command for the controllers uses their namespace if it is known, and otherwise explains the placeholder.
+#[test]
+fn commands_name_the_controllers_own_namespace() {
+    let findings = |controllers: Option<&str>| {
+        let mut objects = healthy();
+        objects.silent = true;
+        objects.controllers = controllers.map(str::to_owned);
+        objects
+            .pods
+            .as_mut()
+            .unwrap()
+            .values_mut()
+            .for_each(|pods| pods.primary = 0);
+        let silent = preflight::Finding::blocks(Check::ProgramSilent, "bloodraven-fencer does not answer");
+        objects.answer = Some(dry_run(silent));
+        let found = judge_group(&group(|_| ()), &objects, now());
+        found
+            .into_iter()
+            .map(|finding| finding.mend.unwrap())
+            .collect::<Vec<_>>()
+    };
+    for (controllers, shown) in [
+        (Some("shop"), "--namespace shop get"),
+        (None, "with the namespace of the controllers"),
+    ] {
+        let commands = findings(controllers);
+        assert_eq!(commands.len(), 3, "{commands:#?}");
+        assert!(commands.iter().all(|command| command.contains(shown)), "{commands:#?}");
+    }
+}
+
+/// A record that the controllers update directly is compared with a lookup from this machine. If the lookup fails, the
+/// record is reported as not checked.
+#[test]
+fn an_updated_record_is_looked_up() {
+    let updated = group(|stored| {
+        stored["spec"]["dns"]["rfc2136"] = json!({
+            "server": "ns1.example.com", "zone": "example.com", "keyName": "orders", "secretName": "orders-dns",
+        });
+    });
+    let found = |resolved: Result<&str, &str>| {
+        let resolved = resolved
+            .map(|address| vec![address.parse().unwrap()])
+            .map_err(str::to_owned);
+        let objects = Objects {
+            resolved: Some(resolved),
+            ..healthy()
+        };
+        judge_group(&updated, &objects, now())
+    };
+    assert_eq!(found(Ok("198.51.100.10")), []);
+    let elsewhere = found(Ok("198.51.100.20"));
+    assert_eq!(worst(&elsewhere), Some(Severity::Warning), "{elsewhere:?}");
+    assert!(
+        elsewhere[0]
+            .detail
+            .contains("to 198.51.100.20, which is not the primary's"),
+        "{elsewhere:?}"
+    );
+    let unknown = found(Err("no such name"));
+    assert_eq!(worst(&unknown), Some(Severity::Note), "{unknown:?}");
+    assert!(
+        unknown[0].detail.contains("not checked: whether orders.example.com"),
+        "{unknown:?}"
+    );
+}
+
+/// Every dry-run finding suggests a command, and so do holds, site messages, clock skew and server certificates.
+#[test]
+fn each_finding_names_its_command() {
+    let mut objects = healthy();
+    for check in Check::ALL {
+        objects.answer = Some(dry_run(preflight::Finding::blocks(*check, "as it is")));
+        judge_group(&group(|_| ()), &objects, now());
+    }
+    let reported = group(|stored| {
+        stored["status"]["sites"][1]["message"] = json!("replication has stopped");
+        stored["status"]["conditions"] = json!([{
+            "type": "AutomaticFailoverHeld", "status": "True", "reason": "SplitBrain", "message": "",
+            "lastTransitionTime": "2026-04-20T14:32:12Z",
+        }]);
+    });
+    assert_eq!(judge_group(&reported, &healthy(), now()).len(), 2);
+    let server = |end: &str| Server {
+        certificate_end: Some(end.to_owned()),
+        ..Server::default()
+    };
+    let servers = [
+        (SiteName::new("iad"), server("Apr 21 16:33:13 2026 GMT")),
+        (SiteName::new("pdx"), server("Apr 19 16:33:13 2026 GMT")),
+    ];
+    let mut found = server_certificates(&servers.into(), now());
+    found.extend(clocks(
+        &[(SiteName::new("iad"), 0), (SiteName::new("pdx"), 9_000_000)].into(),
+    ));
+    assert_eq!(found.len(), 3, "{found:?}");
+    commands::assert_fixes_have_commands(&found);
+}
+
+/// A failing sidecar produces one error, whether the status, the dry run or both report it.
+#[test]
+fn a_sidecar_that_is_down_is_an_error() {
+    for (in_status, in_answer) in [(true, false), (false, true), (true, true)] {
+        let group =
+            group(|stored| stored["status"]["sites"][1]["sidecarProblem"] = json!(in_status.then_some("no answer")));
+        let finding = preflight::Finding::blocks(Check::Claim, "no answer").at(&SiteName::new("pdx"));
+        let mut objects = healthy();
+        objects.answer = in_answer.then(|| dry_run(finding));
+        let found = judge_group(&group, &objects, now());
+        assert_eq!((found.len(), worst(&found)), (1, Some(Severity::Error)), "{found:#?}");
+    }
+}
+
+/// Stopped replication is an error on a candidate. It is a warning on other sites, or while replication is starting.
+#[test]
+fn a_stopped_candidate_is_an_error() {
+    for (role, reason, severity) in [
+        ("PrimaryCandidate", "MutationFailed", Severity::Error),
+        ("PrimaryCandidate", "SourceMismatch", Severity::Warning),
+        ("ReadOnly", "MutationFailed", Severity::Warning),
+    ] {
+        let mut group = group(|stored| {
+            stored["status"]["sites"][1]["sourceConvergenceReason"] = json!(reason);
+            stored["status"]["sites"][1]["message"] = json!("its applier does not run");
+        });
+        group.spec.sites[1].role = serde_json::from_value(json!(role)).unwrap();
+        assert_eq!(
+            worst(&judge_group(&group, &healthy(), now())),
+            Some(severity),
+            "{role} {reason}"
+        );
+    }
+}
+
+/// A disabled performance schema must be fixed in the configuration file, which `prepare` cannot edit.
+#[test]
+fn unseen_locks_are_mended_in_the_file() {
+    let mut objects = healthy();
+    let finding = preflight::Finding::warns(Check::NotVisible, "its instrument wait/lock/metadata/sql/mdl is off");
+    objects.answer = Some(dry_run(finding));
+    let found = judge_group(&group(|_| {}), &objects, now());
+    assert!(
+        found[0].mend.as_ref().unwrap().contains("performance_schema = ON"),
+        "{found:#?}"
+    );
+}
+
+/// A transient blocker, such as a long-running write, is not a finding about the group.
+#[test]
+fn what_passes_by_itself_is_left_out() {
+    let mut objects = healthy();
+    objects.answer = Some(dry_run(preflight::Finding::blocks(Check::FenceWouldBlock, "UPDATE …")));
+    assert_eq!(judge_group(&group(|_| ()), &objects, now()), []);
+}
+
+/// Clocks are compared with each other, and the worst finding decides the exit code.
+#[test]
+fn clocks_and_severities() {
+    let at = |name: &str, seconds: i64| (SiteName::new(name), seconds * 1_000_000);
+    assert_eq!(clocks(&[at("iad", 100), at("pdx", 104)].into()), None);
+    let apart = clocks(&[at("iad", 100), at("pdx", 94)].into()).unwrap();
+    assert!(apart.detail.contains("pdx and iad are 6 s apart"), "{apart:?}");
+    assert_eq!(worst(&[Finding::note("a"), apart]), Some(Severity::Warning));
+    assert_eq!(worst(&[]), None);
+}
+
+/// A degraded cache and a Dragonfly without its protective flag are errors, and flags that cannot be seen are a note. spec: X-CCH-03
+#[test]
+fn unsafe_caches_are_found() {
+    let with_caches = |phase: &str| {
+        group(|stored| {
+            let site = |name| json!({ "name": name, "role": "replica", "reachable": true, "ready": true, "engine": "dragonfly" });
+            stored["spec"]["dragonfly"] = json!({ "enabled": true });
+            stored["status"]["dragonfly"] =
+                json!({ "enabled": true, "phase": phase, "message": "no master", "sites": [site("pdx")] });
+        })
+    };
+    for (phase, is_protected, expected) in [
+        ("Ready", Some(true), None),
+        ("Ready", Some(false), Some((Severity::Error, "erases its sessions"))),
+        (
+            "Ready",
+            None,
+            Some((Severity::Note, "break_replication_on_master_restart")),
+        ),
+        ("Degraded", Some(true), Some((Severity::Error, "no master"))),
+    ] {
+        let mut objects = healthy();
+        objects
+            .protected_caches
+            .extend(is_protected.map(|is_protected| (SiteName::new("pdx"), is_protected)));
+        let found = judge_group(&with_caches(phase), &objects, now());
+        assert_eq!(worst(&found), expected.map(|(severity, _)| severity), "{found:?}");
+        assert!(
+            expected.is_none_or(|(_, words)| found[0].detail.contains(words)),
+            "{found:?}"
+        );
+    }
+}

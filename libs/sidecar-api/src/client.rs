@@ -1,0 +1,187 @@
+//! The sidecar client. Each request opens a new connection, so that a response always reflects the current state.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bloodraven_ports::{AllowedHosts, SidecarError, Sidecars};
+use bloodraven_types::group::SiteSpec;
+use bloodraven_types::lease::{Consented, Promise, SidecarStatus};
+use bloodraven_types::{GroupKey, LeaseDuration, LeaseEpoch, SiteName, names};
+use bytes::Bytes;
+use http::{Method, StatusCode};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use crate::credentials::Credentials;
+use crate::identity::server_name;
+use crate::wire::{BODY_LIMIT, CONSENT, ConsentBody, ConsentedBody, PROMISE, PromiseBody, Refusal, STATUS};
+
+/// A client for the sidecars of other sites.
+#[derive(Clone)]
+pub struct SidecarClient {
+    /// Without credentials, every request fails.
+    credentials: Option<Credentials>,
+    /// The site that requests promises. `None` for controllers, which never request one.
+    own_site: Option<SiteName>,
+    timeout: Duration,
+    allowed: AllowedHosts,
+}
+
+impl SidecarClient {
+    /// Creates a client. `timeout` applies to each request, including the time to connect.
+    pub fn new(credentials: Credentials, own_site: Option<SiteName>, timeout: Duration) -> Self {
+        Self {
+            credentials: Some(credentials),
+            own_site,
+            timeout,
+            allowed: AllowedHosts::default(),
+        }
+    }
+
+    /// Creates a client whose requests all fail, for a deployment without certificates.
+    pub fn without_identity() -> Self {
+        Self {
+            credentials: None,
+            own_site: None,
+            timeout: Duration::ZERO,
+            allowed: AllowedHosts::default(),
+        }
+    }
+
+    /// Restricts the client to `hosts`.
+    #[must_use]
+    pub fn allowing(mut self, hosts: AllowedHosts) -> Self {
+        self.allowed = hosts;
+        self
+    }
+
+    async fn request<T: DeserializeOwned>(
+        &self,
+        group: &GroupKey,
+        site: &SiteSpec,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+    ) -> Result<T, SidecarError> {
+        let no_answer = |detail: String| SidecarError::NoAnswer {
+            site: site.name.clone(),
+            detail,
+        };
+        let Some(credentials) = &self.credentials else {
+            return Err(no_answer("no client certificate is configured".to_owned()));
+        };
+        self.allowed
+            .check(&site.host)
+            .map_err(|refused| no_answer(format!("request not sent: {refused}")))?;
+        let result = tokio::time::timeout(
+            self.timeout,
+            exchange(credentials.client(), (group, site), method, path, body),
+        )
+        .await;
+        let (status, bytes) = result
+            .map_err(|_| no_answer(format!("no response within {:?}", self.timeout)))?
+            .map_err(&no_answer)?;
+        if status == StatusCode::OK {
+            return serde_json::from_slice(&bytes).map_err(|error| no_answer(format!("invalid response: {error}")));
+        }
+        let refusal = serde_json::from_slice::<Refusal>(&bytes).map(|refusal| refusal.detail);
+        Err(SidecarError::Refused {
+            site: site.name.clone(),
+            detail: refusal.unwrap_or_else(|_| status.to_string()),
+        })
+    }
+}
+
+async fn exchange(
+    config: Arc<ClientConfig>,
+    (group, site): (&GroupKey, &SiteSpec),
+    method: Method,
+    path: &str,
+    body: Vec<u8>,
+) -> Result<(StatusCode, Bytes), String> {
+    let text = |error: &dyn std::fmt::Display| error.to_string();
+    let name = names::sidecar_certificate(group, &site.name);
+    let name = server_name(&name).ok_or_else(|| format!("{name} is not a valid DNS name for a certificate"))?;
+    let host = site.host.trim_start_matches('[').trim_end_matches(']');
+    let stream = TcpStream::connect((host, site.sidecar_port))
+        .await
+        .map_err(|error| text(&error))?;
+    stream.set_nodelay(true).map_err(|error| text(&error))?;
+    let connector = TlsConnector::from(config);
+    let stream = connector.connect(name, stream).await.map_err(|error| text(&error))?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+        .await
+        .map_err(|error| text(&error))?;
+    let request = http::Request::builder()
+        .method(method)
+        .uri(path)
+        .header("host", "sidecar")
+        .header("content-type", "application/json")
+        .body(Full::new(Bytes::from(body)))
+        .map_err(|error| text(&error))?;
+    let answered = async {
+        let answer = sender.send_request(request).await.map_err(|error| text(&error))?;
+        let status = answer.status();
+        let body = Limited::new(answer.into_body(), BODY_LIMIT).collect().await;
+        body.map(|body| (status, body.to_bytes())).map_err(|error| text(&error))
+    };
+    // This future drives the connection, so cancelling the request also closes the connection.
+    tokio::select! {
+        answered = answered => answered,
+        ended = connection => Err(ended.map_or_else(|error| text(&error), |()| "the connection was closed".to_owned())),
+    }
+}
+
+fn json(body: &impl Serialize) -> Vec<u8> {
+    // Serializing numbers and names cannot fail.
+    serde_json::to_vec(body).unwrap_or_default()
+}
+
+impl Sidecars for SidecarClient {
+    async fn promise(
+        &self,
+        group: &GroupKey,
+        site: &SiteSpec,
+        epoch: LeaseEpoch,
+        duration: LeaseDuration,
+    ) -> Result<Promise, SidecarError> {
+        let Some(own_site) = self.own_site.clone() else {
+            let detail = "only a sidecar can request a promise".to_owned();
+            return Err(SidecarError::Refused {
+                site: site.name.clone(),
+                detail,
+            });
+        };
+        let body = json(&PromiseBody {
+            site: own_site,
+            epoch,
+            duration_seconds: duration,
+        });
+        let promise: Promise = self.request(group, site, Method::POST, PROMISE, body).await?;
+        if promise.epoch == epoch && promise.duration >= duration {
+            return Ok(promise);
+        }
+        Err(SidecarError::Refused {
+            site: site.name.clone(),
+            detail: format!("requested a promise of {duration} in epoch {epoch}, but received {promise:?}"),
+        })
+    }
+
+    async fn consent(&self, group: &GroupKey, site: &SiteSpec, epoch: LeaseEpoch) -> Result<Consented, SidecarError> {
+        let body = json(&ConsentBody { epoch });
+        let answer: ConsentedBody = self.request(group, site, Method::POST, CONSENT, body).await?;
+        Ok(Consented {
+            epoch: answer.epoch,
+            promise_runs_for: Duration::from_millis(answer.promise_runs_for_milliseconds),
+        })
+    }
+
+    async fn status(&self, group: &GroupKey, site: &SiteSpec) -> Result<SidecarStatus, SidecarError> {
+        self.request(group, site, Method::GET, STATUS, Vec::new()).await
+    }
+}

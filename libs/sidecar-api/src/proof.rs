@@ -1,0 +1,78 @@
+//! Certificate verification, so that the tool that issues certificates can leave valid ones in place.
+
+use std::time::Duration;
+
+use bloodraven_types::Timestamp;
+use rustls::ServerConfig;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage, anchor_from_trusted_cert};
+
+use crate::identity::server_name;
+use crate::validity;
+
+/// Returns the earliest expiry time of the PEM certificates, or `None` if none can be parsed.
+pub fn certificate_end(certificates: &str) -> Option<Timestamp> {
+    let all = CertificateDer::pem_slice_iter(certificates.as_bytes()).flatten();
+    all.filter_map(|one| validity::expiry(&one)).min()
+}
+
+/// Verifies that the certificate and key authenticate `name` at time `at`, both as a server and as a client, to peers
+/// that trust the CA `authority`. The certificates and the key are PEM.
+///
+/// # Errors
+/// Returns the reason, worded to follow a colon in a longer message.
+pub fn verify_certificate_identity(
+    certificate: &str,
+    key: &str,
+    authority: &str,
+    name: &str,
+    at: Timestamp,
+) -> Result<(), String> {
+    verify_certificate_chain(certificate, authority, at)?;
+    let chain = certificates(certificate).ok_or("no valid PEM certificate was found")?;
+    let leaf = chain.first().ok_or("no valid PEM certificate was found")?;
+    let leaf = EndEntityCert::try_from(leaf).map_err(|error| format!("the certificate cannot be parsed: {error}"))?;
+    let has_name = server_name(name).is_some_and(|name| leaf.verify_is_valid_for_subject_name(&name).is_ok());
+    if !has_name {
+        return Err(format!("the certificate is not valid for the name {name}"));
+    }
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
+        .map_err(|error| format!("the private key cannot be parsed: {error}"))?;
+    let pair = ServerConfig::builder()
+        .with_no_client_auth()
+        .with_single_cert(chain.clone(), key);
+    pair.map(drop)
+        .map_err(|error| format!("the private key cannot be used: {error}"))
+}
+
+/// Verifies that the CA `authority` signed the certificate for server and client use, and that the certificate is valid
+/// at time `at`. Does not check the name or the key. The certificates are PEM.
+///
+/// # Errors
+/// Returns the reason, worded to follow a colon in a longer message.
+pub fn verify_certificate_chain(certificate: &str, authority: &str, at: Timestamp) -> Result<(), String> {
+    let chain = certificates(certificate).ok_or("no valid PEM certificate was found")?;
+    let trusted = certificates(authority).ok_or("no valid CA certificate was found")?;
+    let anchors: Vec<_> = trusted
+        .iter()
+        .filter_map(|one| anchor_from_trusted_cert(one).ok())
+        .collect();
+    let (leaf, intermediates) = chain.split_first().ok_or("no valid PEM certificate was found")?;
+    let leaf = EndEntityCert::try_from(leaf).map_err(|error| format!("the certificate cannot be parsed: {error}"))?;
+    let seconds = u64::try_from(at.inner().as_second()).unwrap_or_default();
+    let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+    for usage in [KeyUsage::server_auth(), KeyUsage::client_auth()] {
+        leaf.verify_for_usage(ALL_VERIFICATION_ALGS, &anchors, intermediates, time, usage, None, None)
+            .map_err(|error| format!("certificate verification failed: {error}"))?;
+    }
+    Ok(())
+}
+
+/// Parses PEM certificates. Returns `None` if there are none or if any is malformed.
+fn certificates(text: &str) -> Option<Vec<CertificateDer<'static>>> {
+    let found: Vec<_> = CertificateDer::pem_slice_iter(text.as_bytes())
+        .collect::<Result<_, _>>()
+        .ok()?;
+    (!found.is_empty()).then_some(found)
+}

@@ -1,0 +1,258 @@
+//! Certificate rotation under running sidecars and controllers, as done by Kubernetes and by hand.
+
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use bloodraven_ports::{AllowedHosts, Clock as _, Sidecars as _};
+use bloodraven_service::SystemClock;
+use bloodraven_sidecar_api::{
+    Answer, Credentials, Identity, Request, Responder, SidecarClient, certificate_end, serve,
+    verify_certificate_identity,
+};
+use bloodraven_types::group::SiteSpec;
+use bloodraven_types::lease::SidecarStatus;
+use bloodraven_types::{GroupKey, SiteName, names};
+use tempfile::TempDir;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+#[derive(Clone)]
+struct Well;
+
+impl Responder for Well {
+    async fn answer(&self, _: Request) -> Answer {
+        Answer::Status(SidecarStatus {
+            site: "iad".into(),
+            server_uuid: None,
+            problems: Vec::new(),
+            certificate_end: None,
+        })
+    }
+}
+
+fn openssl(dir: &Path, arguments: &str) {
+    let output = Command::new("openssl")
+        .args(arguments.split_whitespace())
+        .current_dir(dir)
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{arguments}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+}
+
+/// Writes to `dir` a certificate for `name`, valid for `days`, signed by the CA in the parent directory.
+fn issue(dir: &Path, name: &str, days: u32) {
+    std::fs::create_dir_all(dir).unwrap();
+    let key = "-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes";
+    std::fs::write(dir.join("ext"), format!("subjectAltName = DNS:{name}\n")).unwrap();
+    openssl(dir, &format!("req {key} -keyout tls.key -out csr -subj /CN=x"));
+    openssl(
+        dir,
+        &format!(
+            "x509 -req -in csr -CA ../ca.crt -CAkey ../ca.key -CAcreateserial -days {days} -extfile ext -out tls.crt"
+        ),
+    );
+    std::fs::copy(dir.join("../ca.crt"), dir.join("ca.crt")).unwrap();
+}
+
+fn authority(dir: &Path) {
+    std::fs::create_dir_all(dir).unwrap();
+    let key = "-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes";
+    openssl(
+        dir,
+        &format!("req -x509 {key} -keyout ca.key -out ca.crt -subj /CN=ca -days 30"),
+    );
+}
+
+/// A mounted Secret: its files resolve through one symlink, which an update points to a new directory.
+struct Mounted(PathBuf);
+
+impl Mounted {
+    fn new(dir: PathBuf, secret: &Path) -> Self {
+        std::fs::create_dir_all(&dir).unwrap();
+        for file in ["tls.crt", "tls.key", "ca.crt"] {
+            std::os::unix::fs::symlink(Path::new("..data").join(file), dir.join(file)).unwrap();
+        }
+        let this = Self(dir);
+        this.replace(secret);
+        this
+    }
+
+    fn replace(&self, secret: &Path) {
+        let next = self.0.join("..data_tmp");
+        std::os::unix::fs::symlink(secret, &next).unwrap();
+        std::fs::rename(next, self.0.join("..data")).unwrap();
+    }
+
+    fn identity(&self) -> Identity {
+        Identity {
+            certificate: self.0.join("tls.crt"),
+            key: self.0.join("tls.key"),
+            authority: self.0.join("ca.crt"),
+        }
+    }
+}
+
+/// A certificate verifies only for its own name, before it expires, against its CA and with its own key.
+#[test]
+fn a_certificate_proves_its_name() {
+    let dir = TempDir::new().unwrap();
+    let name = "iad.orders.default.sidecar.bloodraven";
+    authority(dir.path());
+    for (folder, name) in [("own", name), ("another", "pdx.orders.default.sidecar.bloodraven")] {
+        issue(&dir.path().join(folder), name, 5);
+    }
+    let read = |file: &str| std::fs::read_to_string(dir.path().join(file)).unwrap();
+    let (certificate, key, trusted) = (read("own/tls.crt"), read("own/tls.key"), read("ca.crt"));
+    let now = SystemClock::default().now();
+    assert_eq!(
+        verify_certificate_identity(&certificate, &key, &trusted, name, now),
+        Ok(())
+    );
+    let end = certificate_end(&certificate).unwrap();
+    for (key, trusted, name, at) in [
+        (&key, &trusted, name, end.after(Duration::from_secs(1))),
+        (&key, &trusted, "pdx.orders.default.sidecar.bloodraven", now),
+        (&read("another/tls.key"), &trusted, name, now),
+        (&key, &certificate, name, now),
+    ] {
+        assert!(
+            verify_certificate_identity(&certificate, key, trusted, name, at).is_err(),
+            "{name} at {at}"
+        );
+    }
+}
+
+struct Scene {
+    group: GroupKey,
+    site: SiteSpec,
+    client: SidecarClient,
+    credentials: Credentials,
+    clock: SystemClock,
+    at_sidecar: Mounted,
+    at_controller: Mounted,
+    dir: TempDir,
+}
+
+impl Scene {
+    async fn begin() -> Self {
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let (dir, clock) = (tempfile::tempdir().unwrap(), SystemClock::new());
+        let group = GroupKey::new("default", "orders");
+        for generation in ["old", "new"] {
+            let of = dir.path().join(generation);
+            authority(&of);
+            let days = if generation == "old" { 10 } else { 20 };
+            issue(
+                &of.join("sidecar"),
+                &names::sidecar_certificate(&group, &SiteName::from("iad")),
+                days,
+            );
+            issue(&of.join("controller"), names::CONTROLLER_CERTIFICATE, days);
+        }
+        let old = dir.path().join("old");
+        let at_sidecar = Mounted::new(dir.path().join("at-sidecar"), &old.join("sidecar"));
+        let at_controller = Mounted::new(dir.path().join("at-controller"), &old.join("controller"));
+        let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+        let site = serde_json::json!({
+            "name": "iad", "host": "127.0.0.1", "role": "PrimaryCandidate", "sidecarPort": listener.local_addr().unwrap().port(),
+        });
+        let credentials = Credentials::follow(&at_sidecar.identity(), clock).unwrap();
+        tokio::spawn(serve(listener, credentials.clone(), group.clone(), Well));
+        let client = Credentials::follow(&at_controller.identity(), clock).unwrap();
+        Self {
+            group,
+            site: serde_json::from_value(site).unwrap(),
+            client: SidecarClient::new(client, None, Duration::from_secs(5)),
+            credentials,
+            clock,
+            at_sidecar,
+            at_controller,
+            dir,
+        }
+    }
+
+    async fn answers(&self) -> Result<(), String> {
+        let answer = self.client.status(&self.group, &self.site).await;
+        answer.map(drop).map_err(|error| error.to_string())
+    }
+
+    fn days_left(&self) -> u64 {
+        let left = self.credentials.end().unwrap().since(self.clock.now());
+        left.as_secs().div_ceil(86_400)
+    }
+
+    async fn until(&self, what: &str, holds: impl AsyncFn() -> bool) {
+        let begin = Instant::now();
+        while !holds().await {
+            assert!(begin.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+}
+
+/// Running sidecars and controllers switch to certificates from a new CA, without a restart, when their mounted Secrets
+/// are updated.
+/// spec: X-TLS-01
+#[tokio::test(flavor = "multi_thread")]
+async fn replaced_certificates_are_used_without_a_restart() {
+    let scene = Scene::begin().await;
+    assert_eq!(scene.answers().await, Ok(()));
+    assert_eq!(scene.days_left(), 10, "the nearest end counts");
+    let new = scene.dir.path().join("new");
+    scene.at_sidecar.replace(&new.join("sidecar"));
+    scene
+        .until(
+            "the sidecar has a certificate that the controller does not know",
+            async || scene.answers().await.is_err(),
+        )
+        .await;
+    assert_eq!(scene.days_left(), 20);
+    scene.at_controller.replace(&new.join("controller"));
+    scene
+        .until("both have certificates of the new authority", async || {
+            scene.answers().await.is_ok()
+        })
+        .await;
+}
+
+/// The client does not contact a sidecar on a disallowed host, even if its certificate is valid.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_sidecar_is_asked_at_a_host_that_is_not_allowed() {
+    let scene = Scene::begin().await;
+    for (entry, answers) in [("*.db.example.com", false), ("127.0.0.0/8", true)] {
+        let allowed = AllowedHosts::parse(&[entry.to_owned()]).unwrap();
+        let client = scene.client.clone().allowing(allowed);
+        let answer = client.status(&scene.group, &scene.site).await;
+        assert_eq!(answer.is_ok(), answers, "{entry}: {answer:?}");
+        assert!(answers || answer.unwrap_err().to_string().contains("mysql.allowed-hosts"));
+    }
+}
+
+/// The old certificate stays in use while the new one's key is missing or mismatched, and the new pair is loaded once
+/// it is complete.
+/// spec: X-TLS-01
+#[tokio::test(flavor = "multi_thread")]
+async fn half_a_replacement_changes_nothing() {
+    let scene = Scene::begin().await;
+    let (half, new) = (scene.dir.path().join("half"), scene.dir.path().join("new/sidecar"));
+    std::fs::create_dir_all(&half).unwrap();
+    std::fs::copy(new.join("tls.crt"), half.join("tls.crt")).unwrap();
+    std::fs::copy(new.join("ca.crt"), half.join("ca.crt")).unwrap();
+    scene.at_sidecar.replace(&half);
+    assert!(scene.credentials.reload().is_err());
+    assert_eq!(scene.answers().await, Ok(()), "without a key");
+    std::fs::copy(scene.dir.path().join("old/sidecar/tls.key"), half.join("tls.key")).unwrap();
+    assert!(scene.credentials.reload().is_err());
+    assert_eq!(scene.answers().await, Ok(()), "with the key of another certificate");
+    std::fs::copy(new.join("tls.key"), half.join("tls.key")).unwrap();
+    scene
+        .until("the whole pair is taken over", async || scene.days_left() == 20)
+        .await;
+}

@@ -1,9 +1,0 @@
-//! What production fleets have and a clean lab lacks: filters, resets, delayed replicas, dumps, full disks, distance and a slow API server.
-
-mod acknowledgers;
-mod distance;
-mod fitness;
-mod health;
-mod manual_work;
-mod scene;
-mod waits;

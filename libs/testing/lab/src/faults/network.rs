@@ -1,0 +1,287 @@
+//! Relays in front of many servers. They share one set of rules, so that a rule can cut or delay all connections of one
+//! process.
+//!
+//! All callers on one machine have the same address, so a caller is identified by the process that owns the socket.
+//! That lookup reads `/proc`, and is only done for connections that a rule with a caller could match.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Mutex, mpsc, watch};
+use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::caller::is_from;
+use crate::error::LabError;
+
+const READ_BUFFER_BYTES: usize = 64 * 1024;
+/// How many reads may be in flight in one direction before the sender has to wait.
+const IN_FLIGHT_READS: usize = 256;
+const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+type Rules = BTreeMap<u64, LinkRule>;
+
+/// A fault that affects both directions of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkFault {
+    /// Nothing is delivered until the rule is lifted. Held data is then delivered, as it would be by TCP
+    /// retransmission.
+    Cut,
+    /// Everything arrives this much later. The delays of several rules add up.
+    Delay(Duration),
+}
+
+/// A fault and the connections that it applies to, both existing and new ones.
+#[derive(Clone, Debug)]
+pub struct LinkRule {
+    /// Names of relays, as given to [`FaultNetwork::relay`]. Empty means all relays.
+    pub relays: Vec<String>,
+    /// Text in the command line of the calling process, such as its configuration file. `None` means all callers.
+    pub caller: Option<String>,
+    /// The fault.
+    pub fault: LinkFault,
+}
+
+/// Keeps rules in effect until it is dropped.
+#[derive(Debug)]
+#[must_use = "the rules are lifted when the handle is dropped"]
+pub struct LinkHandle {
+    ids: Vec<u64>,
+    rules: watch::Sender<Rules>,
+}
+
+/// A set of relays. Dropping it closes all listeners and connections.
+#[derive(Debug)]
+pub struct FaultNetwork {
+    rules: watch::Sender<Rules>,
+    next_id: AtomicU64,
+    shutdown: CancellationToken,
+    _shutdown_on_drop: DropGuard,
+}
+
+impl Default for FaultNetwork {
+    fn default() -> Self {
+        let shutdown = CancellationToken::new();
+        Self {
+            rules: watch::Sender::default(),
+            next_id: AtomicU64::new(0),
+            _shutdown_on_drop: shutdown.clone().drop_guard(),
+            shutdown,
+        }
+    }
+}
+
+impl FaultNetwork {
+    /// Starts a relay to `server` on a free port of 127.0.0.1, and returns the relay's address.
+    ///
+    /// # Errors
+    /// `Io` when it cannot listen.
+    pub async fn relay(&self, name: &str, server: SocketAddr) -> Result<SocketAddr, LabError> {
+        let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        let failed = |source| LabError::io("listen on", &PathBuf::from(listen.to_string()), source);
+        let listener = TcpListener::bind(listen).await.map_err(failed)?;
+        let address = listener.local_addr().map_err(failed)?;
+        let (name, rules, shutdown) = (name.to_owned(), self.rules.subscribe(), self.shutdown.clone());
+        tokio::spawn(self.shutdown.clone().run_until_cancelled_owned(async move {
+            loop {
+                let Ok((client, from)) = listener.accept().await else {
+                    // The process may be out of file descriptors for a moment.
+                    tokio::time::sleep(ACCEPT_RETRY_INTERVAL).await;
+                    continue;
+                };
+                let link = Link {
+                    relay: name.clone(),
+                    caller_port: from.port(),
+                    relay_port: address.port(),
+                    rules: rules.clone(),
+                    callers: Mutex::default(),
+                };
+                tokio::spawn(shutdown.clone().run_until_cancelled_owned(link.serve(client, server)));
+            }
+        }));
+        Ok(address)
+    }
+
+    /// Puts rules into effect, all at the same moment.
+    pub fn apply(&self, rules: impl IntoIterator<Item = LinkRule>) -> LinkHandle {
+        let numbered = |rule| (self.next_id.fetch_add(1, Ordering::Relaxed), rule);
+        let added: Rules = rules.into_iter().map(numbered).collect();
+        let ids = added.keys().copied().collect();
+        self.rules.send_modify(|rules| rules.extend(added));
+        LinkHandle {
+            ids,
+            rules: self.rules.clone(),
+        }
+    }
+}
+
+impl Drop for LinkHandle {
+    fn drop(&mut self) {
+        self.rules
+            .send_modify(|rules| rules.retain(|id, _| !self.ids.contains(id)));
+    }
+}
+
+/// One connection through a relay.
+struct Link {
+    relay: String,
+    caller_port: u16,
+    relay_port: u16,
+    rules: watch::Receiver<Rules>,
+    /// Whether the connection belongs to each caller that a rule has named so far.
+    callers: Mutex<HashMap<String, bool>>,
+}
+
+impl Link {
+    async fn serve(self, client: TcpStream, server: SocketAddr) {
+        // A caller must not learn through a cut link that the server is down.
+        self.wait_until_open().await;
+        let Ok(server) = TcpStream::connect(server).await else {
+            let _ = client.set_zero_linger();
+            return;
+        };
+        let _ = client.set_nodelay(true);
+        let _ = server.set_nodelay(true);
+        let (from_client, to_client) = client.into_split();
+        let (from_server, to_server) = server.into_split();
+        tokio::join!(self.carry(from_client, to_server), self.carry(from_server, to_client));
+    }
+
+    /// Forwards one direction, including end of stream.
+    async fn carry(&self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
+        let (sender, mut in_flight) = mpsc::channel(IN_FLIGHT_READS);
+        let read = async move {
+            let mut buffer = vec![0; READ_BUFFER_BYTES];
+            loop {
+                let count = from.read(&mut buffer).await.unwrap_or(0);
+                let bytes = buffer.get(..count).unwrap_or_default().to_vec();
+                if sender.send((Instant::now(), bytes)).await.is_err() || count == 0 {
+                    return;
+                }
+            }
+        };
+        let write = async move {
+            while let Some((sent, bytes)) = in_flight.recv().await {
+                let delay = self.wait_until_open().await;
+                if !delay.is_zero() {
+                    tokio::time::sleep_until(sent + delay).await;
+                }
+                if bytes.is_empty() || to.write_all(&bytes).await.is_err() {
+                    return;
+                }
+            }
+        };
+        tokio::join!(read, write);
+    }
+
+    /// Waits until no rule cuts the connection, and returns its delay.
+    async fn wait_until_open(&self) -> Duration {
+        let mut rules = self.rules.clone();
+        loop {
+            let current: Vec<LinkRule> = rules.borrow_and_update().values().cloned().collect();
+            if let Some(delay) = self.delay(&current).await {
+                return delay;
+            }
+            if rules.changed().await.is_err() {
+                // The network was dropped, which cancels this task.
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// The connection's delay under these rules; `None` if it is cut.
+    async fn delay(&self, rules: &[LinkRule]) -> Option<Duration> {
+        let mut total = Duration::ZERO;
+        for rule in rules {
+            if self.matches(rule).await {
+                match rule.fault {
+                    LinkFault::Cut => return None,
+                    LinkFault::Delay(delay) => total += delay,
+                }
+            }
+        }
+        Some(total)
+    }
+
+    async fn matches(&self, rule: &LinkRule) -> bool {
+        if !rule.relays.is_empty() && !rule.relays.contains(&self.relay) {
+            return false;
+        }
+        let Some(caller) = &rule.caller else { return true };
+        let mut callers = self.callers.lock().await;
+        if let Some(known) = callers.get(caller) {
+            return *known;
+        }
+        let (text, from, to) = (caller.clone(), self.caller_port, self.relay_port);
+        let search = tokio::task::spawn_blocking(move || is_from(&text, from, to));
+        let found = search.await.unwrap_or(false);
+        callers.insert(caller.clone(), found);
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SILENCE: Duration = Duration::from_millis(300);
+
+    async fn echo_through(network: &FaultNetwork, relay: &str) -> TcpStream {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = network.relay(relay, listener.local_addr().unwrap()).await.unwrap();
+        tokio::spawn(async move {
+            let (mut from, mut to) = listener.accept().await.unwrap().0.into_split();
+            let _ = tokio::io::copy(&mut from, &mut to).await;
+        });
+        let mut client = TcpStream::connect(address).await.unwrap();
+        round_trip(&mut client).await;
+        client
+    }
+
+    async fn round_trip(client: &mut TcpStream) {
+        client.write_u8(7).await.unwrap();
+        let reply = tokio::time::timeout(Duration::from_secs(30), client.read_u8()).await;
+        assert_eq!(reply.unwrap().unwrap(), 7);
+    }
+
+    fn rule(caller: Option<&str>, fault: LinkFault) -> [LinkRule; 1] {
+        [LinkRule {
+            relays: vec!["a".to_owned()],
+            caller: caller.map(str::to_owned),
+            fault,
+        }]
+    }
+
+    /// A cut holds back an existing connection of its relay and caller until it is lifted, and affects no other.
+    #[tokio::test]
+    async fn a_cut_applies_to_its_relay_and_caller() {
+        let network = FaultNetwork::default();
+        let (mut a, mut b) = (echo_through(&network, "a").await, echo_through(&network, "b").await);
+        let _other = network.apply(rule(Some("no process has this argument"), LinkFault::Cut));
+        round_trip(&mut a).await;
+
+        let cut = network.apply(rule(std::env::args().next().as_deref(), LinkFault::Cut));
+        a.write_u8(1).await.unwrap();
+        assert!(tokio::time::timeout(SILENCE, a.read_u8()).await.is_err());
+        round_trip(&mut b).await;
+        drop(cut);
+        assert_eq!(a.read_u8().await.unwrap(), 1);
+    }
+
+    /// A delay applies to each direction.
+    #[tokio::test]
+    async fn a_delay_applies_both_ways() {
+        let network = FaultNetwork::default();
+        let mut client = echo_through(&network, "a").await;
+        let _delay = network.apply(rule(None, LinkFault::Delay(Duration::from_millis(50))));
+        let started = Instant::now();
+        round_trip(&mut client).await;
+        assert!(started.elapsed() >= Duration::from_millis(100));
+    }
+}

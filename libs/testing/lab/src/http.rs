@@ -1,0 +1,50 @@
+//! A minimal HTTP client for monitoring endpoints.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+/// Time allowed for one request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Sends a GET request and returns the status code and body, or `None` if there is no valid response in time.
+pub async fn get(address: SocketAddr, path: &str) -> Option<(u16, String)> {
+    tokio::time::timeout(REQUEST_TIMEOUT, exchange(address, path))
+        .await
+        .ok()?
+        .ok()
+        .as_deref()
+        .and_then(parse)
+}
+
+async fn exchange(address: SocketAddr, path: &str) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect(address).await?;
+    // With HTTP/1.0 the response is not chunked and ends when the connection closes.
+    stream
+        .write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())
+        .await?;
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).await?;
+    Ok(String::from_utf8_lossy(&response).into_owned())
+}
+
+fn parse(response: &str) -> Option<(u16, String)> {
+    let (head, body) = response.split_once("\r\n\r\n")?;
+    let status = head.split_whitespace().nth(1)?.parse().ok()?;
+    Some((status, body.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    /// A response is split into status and body. A truncated response yields `None`.
+    #[test]
+    fn answers_are_parsed() {
+        assert_eq!(
+            super::parse("HTTP/1.0 200 OK\r\nA: b\r\n\r\n{}"),
+            Some((200, "{}".to_owned()))
+        );
+        assert_eq!(super::parse("HTTP/1.0 200 OK"), None);
+    }
+}

@@ -1,0 +1,206 @@
+//! MySQL servers: data directory template, configuration file and command line.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::error::LabError;
+use crate::files;
+use crate::install::{ExtractedTree, Part, mysql_folders, run};
+use crate::options::{LabOptions, SiteOptions};
+use crate::ports::PortPlan;
+use crate::process::{ProcessName, ProcessSpec};
+use crate::state::MysqlNode;
+
+/// Maximum length of a Unix socket path.
+const SOCKET_PATH_LENGTH: usize = 107;
+
+/// Plans the server of a site: ports, files, identity.
+pub(crate) fn plan(
+    lab_dir: &Path,
+    options: &LabOptions,
+    index: usize,
+    site: &SiteOptions,
+    ports: &mut PortPlan,
+) -> Result<(MysqlNode, ProcessSpec), LabError> {
+    let name = ProcessName::mysql(&site.name);
+    let dir = lab_dir.join(name.to_string());
+    let server_id = u32::try_from(index + 1).unwrap_or(u32::MAX);
+    let node = MysqlNode {
+        site: site.name.clone(),
+        role: site.role,
+        host: site.host,
+        port: ports.take(&name.to_string(), site.host)?,
+        admin_port: ports.take(&format!("{name}-admin"), site.host)?,
+        sidecar_port: ports.take(&format!("{name}-sidecar"), site.host)?,
+        server_uuid: random_uuid()?,
+        server_id,
+        socket: dir.join("mysqld.sock"),
+        data_dir: dir.join("data"),
+        config_file: dir.join("my.cnf"),
+        log: dir.join("mysqld.log"),
+    };
+    if node.socket.as_os_str().len() > SOCKET_PATH_LENGTH {
+        let reason = format!("{} is too long for a Unix socket", node.socket.display());
+        return Err(LabError::Option { option: "name", reason });
+    }
+    let tree = ExtractedTree::of(Part::Mysql)?;
+    let mut command = tree.command("usr/sbin/mysqld")?.into_iter();
+    let program = PathBuf::from(command.next().unwrap_or_default());
+    let args = command
+        .chain([format!("--defaults-file={}", node.config_file.display())])
+        .collect();
+    files::create_private_dir(&dir).map_err(|source| LabError::io("create", &dir, source))?;
+    let text = format!(
+        "{}{}\n",
+        configuration(&tree, &node, options),
+        options.mysqld_config.join("\n")
+    );
+    files::write_private(&node.config_file, text.as_bytes())?;
+    let listening = [
+        ("mysql".to_owned(), node.address()),
+        ("admin".to_owned(), node.admin_address()),
+    ];
+    let spec = ProcessSpec {
+        name,
+        program,
+        args,
+        log: node.log.clone(),
+        ports: listening.into(),
+        // A killed server leaves its lock file behind, and mysqld refuses to start while the PID in it appears alive.
+        stale_files: vec![node.socket.clone(), dir.join("mysqld.sock.lock")],
+        dir,
+    };
+    Ok((node, spec))
+}
+
+/// Creates a server's data directory from the template and gives it a unique `server_uuid`.
+pub(crate) fn unpack_data(node: &MysqlNode, template: &Path) -> Result<(), LabError> {
+    files::create_dir(&node.data_dir)?;
+    let mut tar = Command::new("tar");
+    tar.arg("--directory")
+        .arg(&node.data_dir)
+        .args(["--extract", "--file"])
+        .arg(template);
+    run(&format!("mysql-{}", node.site), &mut tar)?;
+    let identity = format!("[auto]\nserver-uuid={}\n", node.server_uuid);
+    Ok(files::write_private(
+        &node.data_dir.join("auto.cnf"),
+        identity.as_bytes(),
+    )?)
+}
+
+/// A server's configuration: GTID replication, read-only at startup, small buffers and full durability.
+fn configuration(tree: &ExtractedTree, node: &MysqlNode, options: &LabOptions) -> String {
+    let performance_schema = if options.performance_schema { "ON" } else { "OFF" };
+    let mut text = mysql_folders(tree);
+    let own = [
+        format!("datadir={}", node.data_dir.display()),
+        format!("socket={}", node.socket.display()),
+        format!("pid_file={}", node.socket.with_extension("pid").display()),
+        format!("log_error={}", node.log.display()),
+        format!("bind_address={}", node.host),
+        format!("port={}", node.port),
+        format!("admin_address={}", node.host),
+        format!("admin_port={}", node.admin_port),
+        format!("server_id={}", node.server_id),
+        format!("report_host={}", node.host),
+        format!("report_port={}", node.port),
+        format!("performance_schema={performance_schema}"),
+    ];
+    text.push_str(&own.join("\n"));
+    text.push('\n');
+    text.push_str(FIXED_CONFIGURATION);
+    if options.unprepared {
+        text.push_str(OFFICIAL_IMAGE);
+    }
+    text
+}
+
+/// The lines that are the same on every server.
+const FIXED_CONFIGURATION: &str = "\
+mysqlx=OFF
+skip_name_resolve=ON
+host_cache_size=0
+
+# Only a controller makes a server writable; a restart never does.
+super_read_only=ON
+gtid_mode=ON
+enforce_gtid_consistency=ON
+binlog_format=ROW
+log_bin=binlog
+log_replica_updates=ON
+binlog_expire_logs_seconds=86400
+relay_log_recovery=ON
+skip_replica_start=OFF
+replica_parallel_workers=4
+replica_preserve_commit_order=ON
+# Longer than an emergency failover takes to detect the loss of the primary. A receiver thread that is connecting to an
+# unreachable host cannot be stopped until the attempt times out.
+replica_net_timeout=10
+plugin_load_add=semisync_source.so;semisync_replica.so;mysql_clone.so
+event_scheduler=ON
+
+# An acknowledged commit is on disk.
+sync_binlog=1
+innodb_flush_log_at_trx_commit=1
+
+max_connections=150
+innodb_buffer_pool_size=64M
+# Since 8.0.30.
+loose_innodb_redo_log_capacity=32M
+innodb_log_buffer_size=1M
+# During a failover all servers are idle. They would flush dirty pages at full speed and compete for the machine with
+# the controllers that have to complete the failover.
+innodb_idle_flush_pct=0
+innodb_max_dirty_pages_pct_lwm=0
+innodb_temp_data_file_path=ibtmp1:12M:autoextend
+innodb_buffer_pool_dump_at_shutdown=OFF
+innodb_buffer_pool_load_at_startup=OFF
+table_open_cache=200
+table_definition_cache=400
+key_buffer_size=1M
+thread_cache_size=16
+tmp_table_size=1M
+";
+
+/// Overrides `FIXED_CONFIGURATION` with the defaults of the official image, except that TLS is required. The applier
+/// settings are the defaults before 8.0.27, which upgraded servers may still have.
+const OFFICIAL_IMAGE: &str = "\
+super_read_only=OFF
+gtid_mode=OFF
+enforce_gtid_consistency=OFF
+relay_log_recovery=OFF
+replica_net_timeout=60
+plugin_load=
+require_secure_transport=ON
+server_id=1
+replica_preserve_commit_order=OFF
+loose_replica_parallel_type=DATABASE
+";
+
+/// A random version 4 UUID in text form.
+fn random_uuid() -> Result<String, LabError> {
+    let hex = files::random_hex(16)?;
+    let part = |range| hex.get(range).unwrap_or_default();
+    Ok(format!(
+        "{}-{}-4{}-8{}-{}",
+        part(0..8),
+        part(8..12),
+        part(13..16),
+        part(17..20),
+        part(20..32)
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::random_uuid;
+
+    /// Server UUIDs are unique and in the format that MySQL accepts.
+    #[test]
+    fn uuids_are_well_formed() {
+        let uuid = random_uuid().unwrap();
+        assert_eq!(uuid.split('-').map(str::len).collect::<Vec<_>>(), [8, 4, 4, 4, 12]);
+        assert_ne!(uuid, random_uuid().unwrap());
+    }
+}

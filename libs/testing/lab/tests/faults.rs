@@ -1,0 +1,206 @@
+//! The fault proxies in front of small test servers: what the client sees, and what the server has executed by then.
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic as tests may")]
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use bloodraven_lab::{Direction, HttpFault, HttpFaultProxy, HttpRule, TcpFault, TcpFaultProxy};
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Bytes, Incoming};
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use kube::{Client, Config};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+/// Timeout for requests that get no response.
+const SHORT: Duration = Duration::from_millis(300);
+const LIMIT: Duration = Duration::from_secs(10);
+
+/// A server that records each request and echoes it.
+#[derive(Clone, Default)]
+struct Notes(Arc<Mutex<Vec<String>>>);
+
+impl Notes {
+    async fn serve(&self) -> Config {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let notes = self.clone();
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let notes = notes.clone();
+                let service = service_fn(move |request| notes.clone().note(request));
+                tokio::spawn(
+                    hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service),
+                );
+            }
+        });
+        Config::new(url.parse().unwrap())
+    }
+
+    async fn note(self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+        let (head, body) = request.into_parts();
+        let body = body.collect().await.unwrap().to_bytes();
+        let credential = head
+            .headers
+            .get("authorization")
+            .map_or("-", |value| value.to_str().unwrap());
+        let line = format!(
+            "{} {} {credential} {}",
+            head.method,
+            head.uri,
+            String::from_utf8_lossy(&body)
+        );
+        self.0.lock().unwrap().push(line.clone());
+        Ok(Response::new(Full::from(line)))
+    }
+
+    fn taken(&self) -> usize {
+        self.0.lock().unwrap().len()
+    }
+
+    async fn await_taken(&self, wanted: usize) {
+        let started = Instant::now();
+        while self.taken() != wanted {
+            assert!(
+                started.elapsed() < LIMIT,
+                "{} requests came, {wanted} were waited for",
+                self.taken()
+            );
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+}
+
+struct Scene {
+    notes: Notes,
+    proxy: HttpFaultProxy,
+    client: Client,
+}
+
+impl Scene {
+    async fn set() -> Self {
+        let notes = Notes::default();
+        let proxy = HttpFaultProxy::start(&notes.serve().await).await.unwrap();
+        let mut config = Config::new(proxy.url("writer").parse().unwrap());
+        config.auth_info.token = Some("t0ken".to_owned().into());
+        config.default_retry = false;
+        let client = Client::try_from(config).unwrap();
+        Self { notes, proxy, client }
+    }
+
+    /// Sends a PUT request. Returns `None` if no response arrives within `limit`.
+    async fn put(&self, limit: Duration) -> Option<Result<String, kube::Error>> {
+        let request = Request::put("/groups/orders/status?x=1")
+            .body(b"phase".to_vec())
+            .unwrap();
+        tokio::time::timeout(limit, self.client.request_text(request))
+            .await
+            .ok()
+    }
+}
+
+/// Without a rule a request passes unchanged, and each kind of rule has its documented effect on the client and on the
+/// server, even after the client has timed out.
+#[tokio::test]
+async fn requests_are_lost_late_and_answered_as_the_rules_say() {
+    let scene = Scene::set().await;
+    let said = scene.put(LIMIT).await.unwrap().unwrap();
+    assert_eq!(said, "PUT /groups/orders/status?x=1 Bearer t0ken phase");
+
+    let own = |fault| {
+        scene
+            .proxy
+            .rule(HttpRule::new(fault).from("writer").method("PUT").body("phase").times(1))
+    };
+    let mut rule = own(HttpFault::CutRequest);
+    assert!(scene.put(LIMIT).await.unwrap().is_err());
+    rule.reached(1, LIMIT).await.unwrap();
+    assert!(rule.reached(2, Duration::from_millis(10)).await.is_err());
+    assert_eq!(scene.notes.taken(), 1, "a cut request does not arrive");
+
+    let rule = own(HttpFault::CutReply);
+    assert!(scene.put(LIMIT).await.unwrap().is_err());
+    assert_eq!((scene.notes.taken(), rule.hits()), (2, 1), "only the reply is cut");
+
+    let _rule = own(HttpFault::DropRequest);
+    assert!(scene.put(SHORT).await.is_none());
+    assert_eq!(scene.notes.taken(), 2);
+
+    let _rule = own(HttpFault::DropReply);
+    assert!(scene.put(SHORT).await.is_none());
+    scene.notes.await_taken(3).await;
+
+    let _rule = own(HttpFault::LateCommit(SHORT));
+    assert!(scene.put(LIMIT).await.unwrap().is_err());
+    assert_eq!(scene.notes.taken(), 3, "it commits after the client has looked");
+    scene.notes.await_taken(4).await;
+
+    let _rule = own(HttpFault::Delay(2 * SHORT));
+    assert!(scene.put(SHORT).await.is_none());
+    assert_eq!(scene.notes.taken(), 4);
+    scene.notes.await_taken(5).await;
+
+    let _rule = own(HttpFault::LateReply(SHORT / 3));
+    let started = Instant::now();
+    assert!(scene.put(LIMIT).await.unwrap().is_ok());
+    assert!(started.elapsed() >= SHORT / 3);
+
+    let _rule = own(HttpFault::Answer(422));
+    let Some(Err(kube::Error::Api(status))) = scene.put(LIMIT).await else {
+        panic!("a refusal was to be answered")
+    };
+    assert_eq!((status.code, status.reason.as_str()), (422, "Invalid"));
+    assert_eq!(scene.notes.taken(), 6);
+    assert!(scene.put(LIMIT).await.unwrap().is_ok(), "every rule is used up");
+}
+
+/// Starts an echo server.
+async fn echo() -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                let (mut from, mut into) = stream.split();
+                tokio::io::copy(&mut from, &mut into).await
+            });
+        }
+    });
+    address
+}
+
+/// Sends `text` and returns the echo, or `None` if none arrives within `limit`.
+async fn said_back(stream: &mut TcpStream, text: &str, limit: Duration) -> Option<std::io::Result<String>> {
+    let mut answer = vec![0; text.len()];
+    let talk = async {
+        stream.write_all(text.as_bytes()).await?;
+        stream.read_exact(&mut answer).await?;
+        Ok(String::from_utf8(answer).unwrap())
+    };
+    tokio::time::timeout(limit, talk).await.ok()
+}
+
+/// A black hole in either direction withholds bytes until it is healed, and loses none.
+#[tokio::test]
+async fn what_is_withheld_arrives_later() {
+    let proxy = TcpFaultProxy::start(echo().await).await.unwrap();
+    let mut stream = TcpStream::connect(proxy.address()).await.unwrap();
+    assert_eq!(said_back(&mut stream, "one", LIMIT).await.unwrap().unwrap(), "one");
+
+    for direction in [Direction::ToServer, Direction::ToClient] {
+        proxy.heal();
+        proxy.set(direction, TcpFault::BlackHole);
+        assert!(said_back(&mut stream, "three", SHORT).await.is_none(), "{direction:?}");
+        proxy.heal();
+        let mut late = [0; 5];
+        tokio::time::timeout(LIMIT, stream.read_exact(&mut late))
+            .await
+            .unwrap()
+            .unwrap();
+        assert_eq!(&late, b"three", "what was withheld arrives");
+    }
+}

@@ -1,0 +1,78 @@
+//! Installation errors. Each names the part or path, the failed operation and, where possible, the fix.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::part::Part;
+
+/// An error while installing or locating a server.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum InstallError {
+    /// Required tools are missing. `cure` is the command that installs them all.
+    #[error("these programs are missing: {}; install them with: {cure}", programs.join(", "))]
+    MissingTools {
+        /// Names of the missing programs.
+        programs: Vec<String>,
+        /// One shell line that installs them all.
+        cure: String,
+    },
+    /// The requested part has not been installed by [`crate::install`].
+    #[error("{part} is not installed ({missing} is missing); run `cargo xtask lab install`")]
+    NotInstalled {
+        /// The part.
+        part: Part,
+        /// The first file that is missing.
+        missing: PathBuf,
+    },
+    /// There is no part of this name.
+    #[error("unknown part {name}; valid parts: {}", known.join(", "))]
+    UnknownPart {
+        /// The name.
+        name: String,
+        /// The valid names.
+        known: Vec<String>,
+    },
+    /// An installation step failed for a reason other than a failed command.
+    #[error("installing {part}: {reason}")]
+    Stopped {
+        /// The part.
+        part: Part,
+        /// The cause, without a trailing full stop.
+        reason: String,
+    },
+    /// A command of an installation or start step failed.
+    #[error("{what}: `{command}` failed ({status}); last lines of output:\n{output}")]
+    Command {
+        /// The part or process that the command was run for.
+        what: String,
+        /// The command line.
+        command: String,
+        /// Its exit status, or why it could not be started.
+        status: String,
+        /// The last lines of its standard error (or output when that is empty).
+        output: String,
+    },
+    /// A file operation failed.
+    #[error("cannot {action} {path}: {source}")]
+    Io {
+        /// The operation, as a verb.
+        action: &'static str,
+        /// The affected path.
+        path: PathBuf,
+        /// The underlying I/O error.
+        #[source]
+        source: io::Error,
+    },
+}
+
+impl InstallError {
+    /// An error of a file operation.
+    pub fn io(action: &'static str, path: &Path, source: io::Error) -> Self {
+        Self::Io {
+            action,
+            path: path.to_path_buf(),
+            source,
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The parts that can be installed, by name.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use crate::error::InstallError;
+use crate::files::cache_dir;
+
+/// An independently installable part of the lab.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Part {
+    /// MySQL server, client and tools.
+    Mysql,
+    /// NATS server.
+    Nats,
+    /// Kubernetes API server, etcd and kubectl.
+    Kube,
+    /// Valkey server and client.
+    Valkey,
+    /// Knot, an authoritative DNS server, and its control tool.
+    Knot,
+    /// A library that gives a process its own wall clock.
+    Faketime,
+    /// Helm and promtool.
+    Helm,
+    /// The software of a Kubernetes node.
+    Node,
+}
+
+impl Part {
+    /// All parts, the fastest to install first.
+    pub const ALL: [Self; 8] = [
+        Self::Nats,
+        Self::Mysql,
+        Self::Valkey,
+        Self::Knot,
+        Self::Faketime,
+        Self::Helm,
+        Self::Kube,
+        Self::Node,
+    ];
+
+    /// The parts that tests use: all but the node, which is large and is tested by `cargo xtask cluster test`.
+    pub const TESTED: [Self; 7] = [
+        Self::Nats,
+        Self::Mysql,
+        Self::Valkey,
+        Self::Knot,
+        Self::Faketime,
+        Self::Helm,
+        Self::Kube,
+    ];
+
+    /// The part's directory in the cache.
+    #[must_use]
+    pub fn dir(self) -> PathBuf {
+        cache_dir().join(self.to_string())
+    }
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Mysql => "mysql",
+            Self::Nats => "nats",
+            Self::Kube => "kube",
+            Self::Valkey => "valkey",
+            Self::Knot => "knot",
+            Self::Faketime => "faketime",
+            Self::Helm => "helm",
+            Self::Node => "node",
+        })
+    }
+}
+
+impl FromStr for Part {
+    type Err = InstallError;
+
+    fn from_str(text: &str) -> Result<Self, InstallError> {
+        Self::ALL
+            .into_iter()
+            .find(|part| part.to_string() == text)
+            .ok_or_else(|| InstallError::UnknownPart {
+                name: text.to_owned(),
+                known: Self::ALL.map(|part| part.to_string()).to_vec(),
+            })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Part;
+
+    /// Every part reads back from its name.
+    #[test]
+    fn parts_round_trip() {
+        for part in Part::ALL {
+            assert_eq!(part.to_string().parse::<Part>().unwrap(), part);
+        }
+        assert!("docker".parse::<Part>().is_err());
+    }
+}

@@ -1,0 +1,107 @@
+//! Simulated semi-synchronous replication: commits wait for replicas before they are acknowledged to clients.
+
+use std::time::Duration;
+
+use bloodraven_types::SiteName;
+
+use crate::journal::Event;
+use crate::mutant::Mutant;
+use crate::server::{Replica, Server, Transaction};
+use crate::transaction::Committed;
+use crate::world::WorldState;
+
+/// How long the `FallsBackToAsync` mutant waits before it commits without an acknowledgement.
+const ASYNC_FALLBACK_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl WorldState {
+    /// The number of replicas that acknowledge the site's commits.
+    pub(crate) fn ackers(&self, site: &SiteName) -> u64 {
+        let Some(source) = self.servers.get(site) else { return 0 };
+        self.acknowledging(source).count() as u64
+    }
+
+    /// Whether the site's replication source has the semi-sync source plugin.
+    pub(crate) fn is_asked_to_acknowledge(&self, site: &SiteName) -> bool {
+        let channels = self.servers.get(site).map_or(&[][..], |server| &server.channels);
+        let asks = |channel: &Replica| {
+            let mut sources = self.servers.values().filter(|source| source.address == channel.source);
+            sources.any(|source| source.examination.semi_sync.is_some())
+        };
+        channels.iter().any(asks)
+    }
+
+    fn acknowledging<'a>(&'a self, source: &'a Server) -> impl Iterator<Item = &'a Server> {
+        self.servers.values().filter(|server| {
+            let mut channels = server
+                .channels
+                .iter()
+                .filter(|channel| channel.source == source.address);
+            self.sends(source, &server.site)
+                && self.sites_connected(&server.site, &source.site)
+                && channels.any(|channel| channel.acknowledges && channel.receives(self.now()))
+        })
+    }
+
+    /// Whether the site cannot acknowledge writes to clients, because too few replicas acknowledge or it is offline.
+    pub(crate) fn is_silenced(&self, site: &SiteName) -> bool {
+        let Some(server) = self.servers.get(site) else {
+            return false;
+        };
+        // `offline_mode` disconnects clients for a fence before their waiting commits are released.
+        let shut_out = server.offline_mode && server.examination.semi_sync.is_some();
+        shut_out
+            || server
+                .waits_for()
+                .is_some_and(|wait_count| self.ackers(site) < wait_count)
+    }
+
+    /// Acknowledges to clients the commits that have reached enough replicas.
+    pub(crate) fn acknowledge_waiting(&mut self) {
+        let waiting = self.servers.values().filter(|server| !server.waiting.is_empty());
+        let falls_back = self.has_mutant(Mutant::FallsBackToAsync);
+        let mut told = Vec::new();
+        for source in waiting.filter(|source| !source.frozen) {
+            let wait_count = source.waits_for().unwrap_or_default();
+            let ackers: Vec<&Server> = self.acknowledging(source).collect();
+            let is_due = |one: &&Committed| {
+                let have = ackers.iter().filter(|acker| acker.knows(one.transaction)).count() as u64;
+                have >= wait_count || (falls_back && self.now() >= one.at + ASYNC_FALLBACK_TIMEOUT)
+            };
+            let due: Vec<Transaction> = source
+                .waiting
+                .iter()
+                .filter(is_due)
+                .map(|one| one.transaction)
+                .collect();
+            told.push((source.site.clone(), due));
+        }
+        for (site, transactions) in told {
+            if let Some(server) = self.servers.get_mut(&site) {
+                server.waiting.retain(|one| !transactions.contains(&one.transaction));
+                server.hold_commits();
+            }
+            for transaction in transactions {
+                self.acknowledge_to_client(&site, transaction);
+            }
+        }
+    }
+
+    /// Acknowledges every waiting commit, as happens when semi-sync is disabled while clients are connected.
+    pub(crate) fn acknowledge_all_waiting(&mut self, site: &SiteName) {
+        let Some(server) = self.servers.get_mut(site) else {
+            return;
+        };
+        let waiting = std::mem::take(&mut server.waiting);
+        server.hold_commits();
+        for one in waiting {
+            self.acknowledge_to_client(site, one.transaction);
+        }
+    }
+
+    /// Acknowledges a commit to its client and checks that the site was permitted to write.
+    pub(crate) fn acknowledge_to_client(&mut self, site: &SiteName, transaction: Transaction) {
+        self.acknowledged(site, transaction);
+        self.judge_permission(site);
+        self.note(|| Event::Acknowledged(site.clone(), transaction));
+    }
+}

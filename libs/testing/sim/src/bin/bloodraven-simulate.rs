@@ -1,0 +1,330 @@
+//! bloodraven-simulate: runs seeded simulations and reports invariant violations.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Context;
+use bloodraven_sim::campaign::{Campaign, Caught, Report, catch_mutants};
+use bloodraven_sim::mutant::Mutant;
+use bloodraven_sim::story::{Playback, Plot, Script, Trace, shrink, tell};
+use clap::Parser;
+
+/// A simulation makes many small allocations. The default allocator would take a quarter of the run time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Simulate failovers under thousands of seeds, with process crashes, lost and duplicated messages, ambiguous writes
+/// and hung servers. `cargo xtask sim` builds and runs this binary.
+#[derive(Debug, Parser)]
+#[command(name = "cargo xtask sim", version)]
+struct Options {
+    /// Number of seeds to run, starting at 0, or a range such as 500..1000.
+    #[arg(long, default_value = "2000", value_parser = parse_seeds)]
+    seeds: Seeds,
+    /// Scenario family: planned, lease, semi-sync, cache or service. Default: every family with all seeds, or planned
+    /// with --seed.
+    #[arg(long, value_parser = parse_plot)]
+    plot: Option<Plot>,
+    /// Run only this seed and print its script and result.
+    #[arg(long)]
+    seed: Option<u64>,
+    /// With --seed: print the event trace.
+    #[arg(long, requires = "seed")]
+    trace: bool,
+    /// With --trace: also print every server probe and client transaction.
+    #[arg(long, requires = "trace")]
+    whole: bool,
+    /// With --trace: wait for Enter after each event.
+    #[arg(long, requires = "trace")]
+    step: bool,
+    /// With --seed: inject only the disturbances with these comma-separated numbers. An empty list injects none.
+    #[arg(long, requires = "seed", value_parser = parse_numbers)]
+    only: Option<Numbers>,
+    /// With --seed: disable random bus and API faults, so that only the scripted disturbances occur.
+    #[arg(long, requires = "seed")]
+    calm: bool,
+    /// Before the seeds, run each mutant (a deliberate bug) until it is detected. Implied by --json.
+    #[arg(long)]
+    mutants: bool,
+    /// Maximum number of seeds to try per mutant. 0 skips the mutants.
+    #[arg(long, default_value_t = 20_000)]
+    mutant_seeds: u64,
+    /// Shard of the mutants to run. For example, 3/10 is the third of ten shards.
+    #[arg(long, default_value = "all", value_parser = parse_part)]
+    mutant_part: Part,
+    /// With --seed: enable this mutant.
+    #[arg(long, requires = "seed", value_parser = parse_mutant)]
+    mutant: Option<Mutant>,
+    /// Write a JSON summary to this file: seeds, violations, runs, distinct end states and mutants.
+    #[arg(long)]
+    json: Option<PathBuf>,
+    /// Number of threads.
+    #[arg(long, default_value_t = 2)]
+    jobs: usize,
+    /// Stop starting new seeds after this many minutes.
+    #[arg(long)]
+    minutes: Option<u64>,
+}
+
+#[derive(Clone, Debug)]
+struct Seeds(std::ops::Range<u64>);
+
+fn parse_seeds(text: &str) -> Result<Seeds, std::num::ParseIntError> {
+    Ok(Seeds(match text.split_once("..") {
+        Some((from, to)) => from.parse()?..to.parse()?,
+        None => 0..text.parse()?,
+    }))
+}
+
+#[derive(Clone, Debug)]
+struct Numbers(Vec<usize>);
+
+fn parse_numbers(text: &str) -> Result<Numbers, std::num::ParseIntError> {
+    let numbers = text.split(',').filter(|number| !number.is_empty());
+    Ok(Numbers(numbers.map(str::parse).collect::<Result<_, _>>()?))
+}
+
+/// Shard `number` of `of`, counted from 1. Shard 1/1 is the whole list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Part {
+    number: usize,
+    of: usize,
+}
+
+fn parse_part(text: &str) -> Result<Part, String> {
+    let (number, of) = if text == "all" {
+        ("1", "1")
+    } else {
+        text.split_once('/').unwrap_or_default()
+    };
+    match (number.parse(), of.parse()) {
+        (Ok(number), Ok(of)) if (1..=of).contains(&number) => Ok(Part { number, of }),
+        _ => Err(format!(
+            "invalid shard {text:?}; expected \"all\" or a value such as 3/10"
+        )),
+    }
+}
+
+fn parse_plot(text: &str) -> Result<Plot, String> {
+    let found = Plot::ALL.into_iter().find(|plot| plot.name() == text);
+    found.ok_or_else(|| format!("unknown plot {text:?}; --help lists the plots"))
+}
+
+fn parse_mutant(text: &str) -> Result<Mutant, String> {
+    let found = Mutant::ALL.iter().copied().find(|mutant| mutant.to_string() == text);
+    found.ok_or_else(|| format!("unknown mutant {text:?}; --mutants lists them"))
+}
+
+fn main() -> ExitCode {
+    match run(&Options::parse()) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Runs the requested simulations. Returns `true` if no invariant was violated and every mutant was detected.
+fn run(options: &Options) -> anyhow::Result<bool> {
+    if let Some(seed) = options.seed {
+        return run_seed(options, seed);
+    }
+    let with_mutants = (options.mutants || options.json.is_some()) && options.mutant_seeds > 0;
+    let mutants = if with_mutants { run_mutants(options) } else { Vec::new() };
+    let plots = options.plot.map_or_else(|| Plot::ALL.to_vec(), |plot| vec![plot]);
+    let reports: Vec<(Plot, Report)> = plots
+        .into_iter()
+        .map(|plot| (plot, run_campaign(options, plot)))
+        .collect();
+    if let Some(path) = &options.json {
+        let summary = format!("{:#}\n", build_summary(&reports, &mutants));
+        std::fs::write(path, summary).with_context(|| format!("writing {}", path.display()))?;
+    }
+    let violated = reports.iter().any(|(_, report)| report.violations > 0);
+    Ok(!violated && mutants.iter().all(|caught| caught.by.is_some()))
+}
+
+fn run_campaign(options: &Options, plot: Plot) -> Report {
+    let began = std::time::Instant::now();
+    let campaign = Campaign {
+        plot,
+        seeds: options.seeds.0.clone(),
+        jobs: options.jobs,
+        at_most: options.minutes.map(|minutes| Duration::from_secs(60 * minutes)),
+    };
+    let report = campaign.play(|_, _| {});
+    let elapsed = began.elapsed();
+    println!(
+        "{}: {} seeds, {} with violations, {} runs, {} distinct end states, {:.0?} virtual in {elapsed:.1?}",
+        plot.name(),
+        report.seeds,
+        report.violations,
+        report.runs,
+        report.ends.len(),
+        report.told
+    );
+    for (outcome, times) in &report.outcomes {
+        println!("  {times:>8} {outcome}");
+    }
+    for (seed, violation) in &report.failed {
+        println!("seed {seed}: {violation}");
+    }
+    report
+}
+
+fn run_mutants(options: &Options) -> Vec<Caught> {
+    let Part { number, of } = options.mutant_part;
+    let played: Vec<Mutant> = Mutant::ALL.iter().copied().skip(number - 1).step_by(of).collect();
+    let caught = catch_mutants(&played, options.mutant_seeds, options.jobs, |caught| match &caught.by {
+        Some((seed, violation)) => println!(
+            "{:<32} seed {seed:<5} {:<12} {}",
+            caught.mutant.to_string(),
+            violation.invariant.to_string(),
+            caught.mutant.words()
+        ),
+        None => println!(
+            "{:<32} NOT FOUND in {} seeds: {}",
+            caught.mutant.to_string(),
+            options.mutant_seeds,
+            caught.mutant.words()
+        ),
+    });
+    let found = caught.iter().filter(|one| one.by.is_some()).count();
+    println!("{found} of {} mutants found", caught.len());
+    caught
+}
+
+/// Builds the JSON summary. A seed counts once, even though it runs once per plot.
+fn build_summary(reports: &[(Plot, Report)], mutants: &[Caught]) -> serde_json::Value {
+    let sum = |number: fn(&Report) -> u64| reports.iter().map(|(_, report)| number(report)).sum::<u64>();
+    serde_json::json!({
+        "seeds": reports.iter().map(|(_, report)| report.seeds).min().unwrap_or_default(),
+        "violations": sum(|report| report.violations),
+        "runs": sum(|report| report.runs),
+        "distinct_end_states": reports.iter().map(|(_, report)| report.ends.len()).sum::<usize>(),
+        "mutants": {
+            "total": mutants.len(),
+            "caught": mutants.iter().filter(|caught| caught.by.is_some()).count(),
+        },
+    })
+}
+
+fn run_seed(options: &Options, seed: u64) -> anyhow::Result<bool> {
+    let plot = options.mutant.map_or(Plot::Planned, Mutant::plot);
+    let mut script = Script::about(options.plot.unwrap_or(plot), seed);
+    if let Some(Numbers(numbers)) = &options.only {
+        script = script.only(numbers);
+    }
+    if options.calm {
+        script = script.calm();
+    }
+    println!("{script}");
+    let told = tell(
+        &script,
+        Playback {
+            journal: options.trace,
+            mutant: options.mutant,
+        },
+    );
+    if options.trace {
+        let trace = Trace {
+            journal: &told.journal,
+            whole: options.whole,
+        };
+        for line in trace.lines() {
+            println!("{line}");
+            if options.step {
+                std::io::stdin().read_line(&mut String::new())?;
+            }
+        }
+    }
+    println!("{} after {:?}: {}", told.outcome, told.took, told.end.0);
+    for violation in &told.violations {
+        println!("VIOLATED {violation}");
+    }
+    let Some(first) = told.violations.first() else {
+        return Ok(true);
+    };
+    if options.only.is_none() && !options.calm {
+        let playback = Playback {
+            journal: false,
+            mutant: options.mutant,
+        };
+        let smallest = shrink(&script, playback, first.invariant);
+        println!("smallest: {smallest}");
+        println!("replay with: {}", replay_command(&script, &smallest, options.mutant));
+    }
+    Ok(false)
+}
+
+/// Builds the command line that replays the shrunk script.
+fn replay_command(script: &Script, smallest: &Script, mutant: Option<Mutant>) -> String {
+    let mut left = smallest.disturbances.iter().peekable();
+    let kept: Vec<String> = script
+        .disturbances
+        .iter()
+        .enumerate()
+        .filter(|(_, one)| left.next_if(|next| next == one).is_some())
+        .map(|(number, _)| number.to_string())
+        .collect();
+    let mut command = format!(
+        "cargo xtask sim --seed {} --trace --only={}",
+        script.seed,
+        kept.join(",")
+    );
+    if *smallest == smallest.calm() {
+        command += " --calm";
+    }
+    if script.plot != Plot::Planned {
+        command += &format!(" --plot {}", script.plot.name());
+    }
+    if let Some(mutant) = mutant {
+        command += &format!(" --mutant {mutant}");
+    }
+    command
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Valid shards are parsed, and the error for an invalid shard quotes the input.
+    #[test]
+    fn parts_are_read() {
+        assert_eq!(parse_part("all"), Ok(Part { number: 1, of: 1 }));
+        assert_eq!(parse_part("3/10"), Ok(Part { number: 3, of: 10 }));
+        for wrong in ["", "3", "0/10", "11/10", "a/b"] {
+            assert!(
+                parse_part(wrong).unwrap_err().contains(&format!("{wrong:?}")),
+                "{wrong}"
+            );
+        }
+    }
+
+    /// The summary keeps the keys that its consumers expect, and a seed that ran under two plots counts once.
+    #[test]
+    fn the_figures_have_their_names() {
+        let played = |seeds, violations, runs| Report {
+            seeds,
+            violations,
+            runs,
+            ..Report::default()
+        };
+        let reports = [(Plot::Planned, played(20, 0, 31)), (Plot::Lease, played(20, 1, 9))];
+        let caught = |by| Caught {
+            mutant: Mutant::FenceNotSent,
+            by,
+        };
+        let expected = serde_json::json!({
+            "seeds": 20,
+            "violations": 1,
+            "runs": 40,
+            "distinct_end_states": 0,
+            "mutants": { "total": 1, "caught": 0 },
+        });
+        assert_eq!(build_summary(&reports, &[caught(None)]), expected);
+    }
+}

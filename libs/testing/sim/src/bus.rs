@@ -1,0 +1,259 @@
+//! The simulated message bus. It stores messages and may drop, duplicate or delay each one per subscriber.
+
+use std::collections::BTreeMap;
+use std::future::{poll_fn, ready};
+use std::task::Poll;
+use std::time::Duration;
+
+use bloodraven_controllers::dragonfly_promoter::{CacheContext, check_cache};
+use bloodraven_ports::{Actor, Bus, BusError, PresenceReply};
+use bloodraven_types::cache::{CacheInquiry, CacheObstacle};
+use bloodraven_types::{Command, Fact, Group, RunRef};
+
+use crate::bus_state::Mailbox;
+use crate::cache::SimCaches;
+use crate::journal::Event;
+use crate::mutant::Mutant;
+use crate::network::Node;
+use crate::world::{World, WorldState};
+
+pub use crate::bus_state::{Body, BusFaults, BusState, Message, Subscription};
+
+/// Delay before a message is redelivered after its subscriber crashed without acknowledging it.
+const REDELIVERY_DELAY: Duration = Duration::from_millis(100);
+
+/// A subscriber's queue. Like a durable consumer, it survives restarts of the subscriber's process.
+#[derive(Clone)]
+pub struct Inbox {
+    world: World,
+    index: usize,
+}
+
+/// The publishing side of the bus.
+#[derive(Clone)]
+pub struct SimBus(World);
+
+impl World {
+    /// The bus of this world.
+    pub fn bus(&self) -> SimBus {
+        SimBus(self.clone())
+    }
+
+    /// Creates a subscriber that receives messages published from now on.
+    pub fn listen(&self, hears: Subscription) -> Inbox {
+        let mut state = self.state();
+        state.post.boxes.push(Mailbox {
+            hears,
+            queue: BTreeMap::new(),
+            open: BTreeMap::new(),
+            watched_until: Duration::ZERO,
+            waker: None,
+        });
+        Inbox {
+            world: self.clone(),
+            index: state.post.boxes.len() - 1,
+        }
+    }
+}
+
+impl WorldState {
+    pub(crate) fn deliver(&mut self, body: Body) {
+        let now = self.now;
+        self.post.deliver(now, &body);
+    }
+}
+
+impl Inbox {
+    /// The next message.
+    pub async fn next(&self) -> Message {
+        poll_fn(|context| {
+            let mut state = self.world.state();
+            let now = state.now();
+            let reached = state.network.passes(&Node::Bus, &Node::Process(self.world.who()));
+            let mistaken = state.has_mutant(Mutant::StreamCopyFirstHand);
+            let believed = state
+                .has_mutant(Mutant::ToldLossBelieved)
+                .then(|| state.api.group().epoch());
+            let Some(mailbox) = state.post.boxes.get_mut(self.index) else {
+                return Poll::Pending;
+            };
+            mailbox.waker = Some(context.waker().clone());
+            let next = mailbox
+                .queue
+                .iter()
+                .find(|(_, message)| reached || message.body.is_watch())
+                .map(|(key, _)| *key);
+            match next {
+                Some(key) if key.0 <= now => {
+                    let Some(mut message) = mailbox.queue.remove(&key) else {
+                        return Poll::Pending;
+                    };
+                    if mistaken {
+                        message.call_first_hand();
+                    }
+                    if let (Some(now), Body::Fact(about, Fact::PrimaryLost(_))) = (believed, &mut message.body) {
+                        about.epoch = now;
+                    }
+                    if message.body.is_acknowledged() {
+                        mailbox.open.insert(message.delivery, message.body.clone());
+                    }
+                    return Poll::Ready(message);
+                }
+                Some(key) => self.world.time.wake_at(key.0, context.waker().clone()),
+                None => {}
+            }
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Acknowledges a message so that it is not redelivered.
+    pub fn acknowledge(&self, delivery: u64) {
+        let mut state = self.world.state();
+        let Some(mailbox) = state.post.boxes.get_mut(self.index) else {
+            return;
+        };
+        if let Some(Body::Fact(about, fact)) = mailbox.open.remove(&delivery) {
+            state.judge_acknowledgement(&about, &fact);
+        }
+    }
+
+    /// Redelivers a message after `delay`, marked as a redelivery.
+    pub fn later(&self, delivery: u64, delay: Duration) {
+        let mut state = self.world.state();
+        let at = state.now() + delay;
+        state.post.again(self.index, delivery, at);
+    }
+
+    /// Marks all queued messages as redeliveries when the subscriber's process starts, because they predate the
+    /// process.
+    pub(crate) fn begin(&self) {
+        if let Some(mailbox) = self.world.state().post.boxes.get_mut(self.index) {
+            mailbox
+                .queue
+                .values_mut()
+                .for_each(|message| message.redelivered = true);
+        }
+    }
+
+    /// Handles a subscriber crash: redelivers its unacknowledged messages and restarts its watch.
+    pub(crate) fn recover(&self) {
+        let mut state = self.world.state();
+        let now = state.now();
+        let group = state.api.read().ok();
+        let Some(mailbox) = state.post.boxes.get_mut(self.index) else {
+            return;
+        };
+        mailbox.queue.retain(|_, message| !message.body.is_watch());
+        let open: Vec<u64> = mailbox.open.keys().copied().collect();
+        for delivery in open {
+            state.post.again(self.index, delivery, now + REDELIVERY_DELAY);
+        }
+        if let Some(group) = group {
+            state.post.show(self.index, now, &group);
+        }
+    }
+}
+
+impl SimBus {
+    /// Publishes a message. If the process is partitioned from the bus, the message is lost, as if the process had
+    /// crashed.
+    fn publish(&self, event: impl FnOnce() -> Event, body: impl FnOnce() -> Body) {
+        let mut state = self.0.state();
+        state.note(event);
+        if state.network.passes(&Node::Process(self.0.who()), &Node::Bus) {
+            state.deliver(body());
+        }
+    }
+}
+
+impl Bus for SimBus {
+    async fn tell(&self, about: &RunRef, mut fact: Fact) -> Result<(), BusError> {
+        if let Fact::PrimaryLost(lost) = &mut fact
+            && self.0.state().has_mutant(Mutant::RestartedAckerHeard)
+        {
+            lost.source_gtid_set = None;
+        }
+        self.publish(
+            || Event::Told(about.clone(), fact.clone()),
+            || Body::Fact(about.clone(), fact.clone()),
+        );
+        Ok(())
+    }
+
+    async fn give(&self, about: &RunRef, attempt: u64, command: Command) -> Result<(), BusError> {
+        {
+            let mut state = self.0.state();
+            state.judge_command(about, command.is_of_emergency());
+            state.command_given(&command);
+        }
+        self.publish(
+            || Event::Commanded {
+                about: about.clone(),
+                attempt,
+                command: command.clone(),
+            },
+            || Body::Command {
+                about: about.clone(),
+                attempt,
+                command: command.clone(),
+            },
+        );
+        Ok(())
+    }
+
+    async fn sign_of_life(&self, of: Actor<'_>) -> PresenceReply {
+        let name = match of {
+            Actor::Binary(name) => name,
+            Actor::TopologyManager(_) => "topology-manager",
+        };
+        let state = self.0.state();
+        if state.post.silent.contains(name) {
+            PresenceReply::Absent
+        } else {
+            PresenceReply::Ready(Some(state.wall_clock_of(name)))
+        }
+    }
+
+    async fn check_cache(&self, inquiry: &CacheInquiry) -> Option<CacheObstacle> {
+        let promoter = {
+            let state = self.0.state();
+            let reaches_bus = |who| state.network.passes(&Node::Process(who), &Node::Bus);
+            let is_there = !state.post.silent.contains("dragonfly-promoter") && reaches_bus(self.0.who());
+            state.caches().promoter.clone().filter(|_| is_there)
+        };
+        let caches = SimCaches::of(&self.0);
+        let ctx = CacheContext {
+            cache: caches.clone(),
+            labels: caches,
+            ctx: self.0.step_context(),
+            gate: promoter?,
+            memory: Default::default(),
+        };
+        Box::pin(check_cache(&ctx, inquiry, |_| ready(()))).await
+    }
+
+    async fn announce(&self, group: &Group) -> Result<(), BusError> {
+        if let (Some(about), Some(run)) = (RunRef::of(group), group.run()) {
+            let phase = run.phase;
+            self.0.state().note(|| Event::Announced(about, phase));
+        }
+        let mut state = self.0.state();
+        if state.network.passes(&Node::Process(self.0.who()), &Node::Bus) {
+            state.deliver(Body::Record(Box::new(group.clone())));
+        }
+        Ok(())
+    }
+
+    async fn announce_emergency(&self, group: &Group) -> Result<(), BusError> {
+        let mut state = self.0.state();
+        if let (Some(about), Some(run)) = (RunRef::of_emergency(group), group.status.emergency.as_deref()) {
+            let (phase, message) = (run.phase, run.message.clone());
+            state.note(|| Event::Emergency(about, phase, message));
+        }
+        if state.network.passes(&Node::Process(self.0.who()), &Node::Bus) {
+            state.deliver(Body::Emergency(Box::new(group.clone())));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,367 @@
+//! Simulated cache servers behind the cache port, with takeover faults and safety checks.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bloodraven_ports::{
+    Cache, CacheAddress, CacheError, CacheLabels, CacheObservation, CachePod, CachePublication, CacheTaken,
+    CacheTakeover, PublicationError, TakeoverError,
+};
+use bloodraven_types::cache::{CacheEngine, CacheLink, CacheReport, CacheRole};
+use bloodraven_types::{Group, SiteName};
+
+use crate::journal::Event;
+use crate::mutant::Mutant;
+use crate::network::Node;
+use crate::publication::failed;
+use crate::sites::known_site;
+use crate::story::{OnCache, What};
+use crate::world::{World, WorldState};
+
+pub use crate::cache_servers::{CacheAnswers, Caches, SimCacheServer, TakeoverFault};
+
+/// One-way network latency of a command.
+const NETWORK_LATENCY: Duration = Duration::from_millis(1);
+/// Timeout for an unresponsive server.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Uptime of the servers when the simulation starts.
+const INITIAL_UPTIME: Duration = Duration::from_secs(3600);
+
+/// The cache port of a world. Clones share the servers.
+#[derive(Clone)]
+pub struct SimCaches {
+    pub(crate) world: World,
+    caches: Arc<Mutex<Caches>>,
+}
+
+impl SimCaches {
+    /// Returns the world's caches.
+    pub fn of(world: &World) -> Self {
+        let caches = Arc::clone(&world.state().caches);
+        Self {
+            world: world.clone(),
+            caches,
+        }
+    }
+
+    /// Creates caches at these sites. The first is the master of the others.
+    pub fn new(world: &World, sites: &[&str]) -> Self {
+        let mut caches = Caches {
+            histories: 1,
+            ..Caches::default()
+        };
+        let mut first: Option<SiteName> = None;
+        for site in sites {
+            let server = SimCacheServer {
+                follows: first.clone(),
+                history: 1,
+                offset: 10,
+                answers: CacheAnswers::Yes,
+                started: None,
+            };
+            caches.servers.insert(SiteName::new(*site), server);
+            first.get_or_insert_with(|| SiteName::new(*site));
+        }
+        caches.acknowledged = 10;
+        let own = Self::of(world);
+        *own.state() = caches;
+        own
+    }
+
+    /// Locks the current cache state for reading or modification.
+    pub fn state(&self) -> MutexGuard<'_, Caches> {
+        self.caches.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The cache safety violations recorded so far.
+    pub fn violations(&self) -> Vec<String> {
+        self.state().violations.clone()
+    }
+
+    /// Writes as a client through the Service, if it routes to a responsive master.
+    pub fn client_write(&self) {
+        self.state().write();
+    }
+
+    async fn travel(&self) {
+        self.world.time.sleep(NETWORK_LATENCY).await;
+    }
+
+    /// Simulates the network path to a server, and fails if the server does not respond.
+    async fn reach(&self, at: &CacheAddress) -> Result<(), CacheError> {
+        self.travel().await;
+        let is_cut = {
+            let (here, there) = (Node::Process(self.world.who()), Node::Site(at.site.clone()));
+            let network = &self.world.state().network;
+            !network.passes(&here, &there) || !network.passes(&there, &here)
+        };
+        let known = self.state().servers.get(&at.site).map(|server| server.answers);
+        let site = at.site.clone();
+        match if is_cut { Some(CacheAnswers::No) } else { known } {
+            Some(CacheAnswers::Yes) => Ok(()),
+            Some(CacheAnswers::No) => {
+                self.world.time.sleep(RESPONSE_TIMEOUT).await;
+                let detail = format!("no answer within {RESPONSE_TIMEOUT:?}");
+                Err(CacheError::Silent { site, detail })
+            }
+            Some(CacheAnswers::Gone) | None => Err(CacheError::Gone {
+                site,
+                detail: "connection refused".to_owned(),
+            }),
+        }
+    }
+}
+
+impl WorldState {
+    /// The caches as they are now.
+    pub(crate) fn caches(&self) -> MutexGuard<'_, Caches> {
+        self.caches.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Injects a fault into a site's cache.
+    pub(crate) fn disturb_cache(&mut self, site: &str, what: &OnCache) {
+        let mut caches = self.caches();
+        match what {
+            OnCache::Takeover(fault) => caches.takeover = Some(*fault),
+            OnCache::Frozen(_) => caches.answer(site, CacheAnswers::No),
+            OnCache::Down(_) | OnCache::BackAsConfigured(_) | OnCache::Ended => caches.answer(site, CacheAnswers::Gone),
+        }
+    }
+
+    /// Ends a cache fault: a frozen cache resumes, and a stopped cache restarts.
+    pub(crate) fn settle_cache(&mut self, site: &str) {
+        let keeps = self.random.below(3);
+        self.caches().come_back(site, keeps, self.now());
+    }
+
+    /// Clears all cache and takeover faults.
+    pub(crate) fn heal_caches(&mut self) {
+        let sites: Vec<SiteName> = self.caches().servers.keys().cloned().collect();
+        self.caches().takeover = None;
+        for site in sites {
+            self.settle_cache(site.as_str());
+        }
+    }
+}
+
+impl SimCaches {
+    async fn probe(&self, at: &CacheAddress) -> Result<CacheReport, CacheError> {
+        self.reach(at).await?;
+        let now = self.world.state().now();
+        let errs_about_rings = self.world.state().has_mutant(Mutant::RingLeftAlone);
+        let group = self.world.group();
+        let caches = self.state();
+        let Some(server) = caches.servers.get(&at.site).cloned() else {
+            return Err(CacheError::Gone {
+                site: at.site.clone(),
+                detail: "no such server".to_owned(),
+            });
+        };
+        let mistaken = errs_about_rings && caches.no_cache_leads();
+        let role = match &server.follows {
+            Some(_) if mistaken => CacheRole::Replica(CacheLink {
+                host: "elsewhere.example.org".to_owned(),
+                port: 6379,
+                up: true,
+                syncing: false,
+                last_io_seconds: Some(0),
+            }),
+            None => CacheRole::Master { replicas: Vec::new() },
+            Some(master) => {
+                let (host, port) = group.cache_endpoint(master).unwrap_or(("gone.example", 6379));
+                let stands = caches
+                    .servers
+                    .get(master)
+                    .is_some_and(|one| one.answers != CacheAnswers::Gone && one.history == server.history);
+                CacheRole::Replica(CacheLink {
+                    host: host.to_owned(),
+                    port,
+                    up: stands,
+                    syncing: false,
+                    last_io_seconds: Some(0),
+                })
+            }
+        };
+        let mut report = CacheReport::from(CacheObservation {
+            engine: CacheEngine::Dragonfly,
+            version: "df-v1.40.1".to_owned(),
+            role,
+            replication_id: Some(server.history.to_string()),
+            offset: Some(server.offset),
+            keys: Some(server.offset),
+            survives_master_restart: false,
+        });
+        report.uptime = Some(
+            server
+                .started
+                .map_or(now + INITIAL_UPTIME, |started| now.saturating_sub(started)),
+        );
+        Ok(report)
+    }
+
+    async fn request_takeover(&self, takeover: &CacheTakeover) -> Result<CacheTaken, TakeoverError> {
+        for side in [&takeover.source, &takeover.target] {
+            let reached = self.reach(side).await;
+            reached.map_err(|error| TakeoverError::NotSent {
+                reason: error.to_string(),
+            })?;
+        }
+        self.judge_takeover(takeover);
+        let fault = self.state().takeover;
+        let limit = Duration::from_secs(takeover.timeout_seconds) + takeover.reply_grace;
+        let unconfirmed = |reason: &str| TakeoverError::Unconfirmed {
+            reason: reason.to_owned(),
+        };
+        if fault == Some(TakeoverFault::Refused) {
+            return Err(unconfirmed("Couldn't execute takeover: Bad message"));
+        }
+        if let Some(TakeoverFault::ObeyedLate(late)) = fault {
+            let site = known_site(&takeover.source.site).unwrap_or_default();
+            let mut state = self.world.state();
+            let at = state.now() + limit + late;
+            state.plan(at, What::Cache(site, OnCache::Ended));
+        }
+        if let Some(TakeoverFault::Never | TakeoverFault::ObeyedLate(_)) = fault {
+            self.world.time.sleep(limit).await;
+            return Err(unconfirmed("no answer"));
+        }
+        if let Some(TakeoverFault::Slow(time)) = fault {
+            self.world.time.sleep(time.min(limit)).await;
+        }
+        if !self.state().is_linked(&takeover.source.site, &takeover.target.site) {
+            return Err(unconfirmed(
+                "Couldn't execute takeover: Software caused connection abort",
+            ));
+        }
+        self.state().take_over(&takeover.source.site, &takeover.target.site);
+        self.note(|| format!("the cache of \"{}\" took over", takeover.target.site));
+        match fault {
+            Some(TakeoverFault::Unheard) => return Err(unconfirmed("the connection broke")),
+            Some(TakeoverFault::Late(time)) => {
+                self.world.time.sleep(time.min(limit)).await;
+                if time > limit {
+                    return Err(unconfirmed("no answer in time"));
+                }
+            }
+            Some(
+                TakeoverFault::Slow(_) | TakeoverFault::Never | TakeoverFault::Refused | TakeoverFault::ObeyedLate(_),
+            )
+            | None => {}
+        }
+        self.travel().await;
+        let target = self.state().servers.get(&takeover.target.site).cloned();
+        Ok(CacheTaken {
+            method: CacheEngine::Dragonfly.takeover_method(),
+            target_offset: target.as_ref().map(|server| server.offset),
+            replication_id: target.map(|server| server.history.to_string()),
+        })
+    }
+
+    fn note(&self, what: impl FnOnce() -> String) {
+        self.world.state().note(|| Event::Happened(what()));
+    }
+}
+
+impl Cache for SimCaches {
+    async fn has_keys_of(&self, master: &CacheAddress, replica: &CacheAddress) -> Result<bool, CacheError> {
+        self.reach(master).await?;
+        self.reach(replica).await?;
+        let offset = |at: &CacheAddress| self.state().servers.get(&at.site).map(|server| server.offset);
+        Ok(offset(master) >= offset(replica))
+    }
+
+    async fn is_online(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<bool, CacheError> {
+        self.reach(master).await?;
+        Ok(self.state().is_linked(&master.site, &replica.site))
+    }
+
+    async fn reconnect(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<(), CacheError> {
+        self.follow(replica, master).await
+    }
+
+    async fn cut_stalled_clients(&self, at: &CacheAddress) -> Result<u64, CacheError> {
+        self.cut_clients(at).await
+    }
+
+    async fn observe(&self, at: &CacheAddress) -> Result<CacheReport, CacheError> {
+        match self.probe(at).await {
+            Err(CacheError::Silent { site, detail })
+                if self.world.state().has_mutant(Mutant::SilentCacheTakenForGone) =>
+            {
+                Err(CacheError::Gone { site, detail })
+            }
+            seen => seen,
+        }
+    }
+
+    async fn take_over(&self, takeover: &CacheTakeover) -> Result<CacheTaken, TakeoverError> {
+        let mutant = self.world.state().mutant;
+        let mut asked = takeover.clone();
+        if mutant == Some(Mutant::TakeoverInMilliseconds) {
+            asked.timeout_seconds *= 1000;
+        }
+        match (self.request_takeover(&asked).await, mutant) {
+            (Err(TakeoverError::Unconfirmed { .. }), Some(Mutant::TakeoverRepeated)) => {
+                self.request_takeover(&asked).await
+            }
+            (Err(TakeoverError::Unconfirmed { .. }), Some(Mutant::UnconfirmedTakeoverBelieved)) => Ok(CacheTaken {
+                method: CacheEngine::Dragonfly.takeover_method(),
+                target_offset: None,
+                replication_id: None,
+            }),
+            (result, _) => result,
+        }
+    }
+
+    async fn follow(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<(), CacheError> {
+        self.reach(replica).await?;
+        let mut caches = self.state();
+        let Some((history, offset)) = caches.servers.get(&master.site).map(|one| (one.history, one.offset)) else {
+            return Ok(());
+        };
+        if let Some(server) = caches.servers.get_mut(&replica.site) {
+            let wiped = server.offset > offset && offset == 0;
+            server.follows = Some(master.site.clone());
+            server.history = history;
+            server.offset = offset;
+            if wiped {
+                caches.violate(format!("\"{}\" is wiped by an empty master", replica.site));
+            }
+        }
+        Ok(())
+    }
+
+    async fn lead(&self, replica: &CacheAddress) -> Result<(), CacheError> {
+        self.reach(replica).await?;
+        self.judge_lead(&replica.site);
+        self.state().promote(&replica.site);
+        self.note(|| format!("the cache of \"{}\" was promoted with its current data", replica.site));
+        Ok(())
+    }
+
+    async fn cut_clients(&self, at: &CacheAddress) -> Result<u64, CacheError> {
+        self.reach(at).await.map(|()| 0)
+    }
+}
+
+impl CachePublication for SimCaches {
+    async fn cache_pods(&self, _: &Group, site: &SiteName) -> Result<Vec<CachePod>, PublicationError> {
+        self.travel().await;
+        let uid = format!("cache-{site}");
+        Ok(vec![CachePod { uid, manager: None }])
+    }
+    async fn set_cache_labels(
+        &self,
+        group: &Group,
+        labels: &BTreeMap<SiteName, CacheLabels>,
+    ) -> Result<u32, PublicationError> {
+        self.travel().await;
+        if self.world.state().published.labels_fail {
+            return Err(failed("labels of the caches", group));
+        }
+        self.state().labels.extend(labels.clone());
+        Ok(u32::try_from(labels.len()).unwrap_or(u32::MAX))
+    }
+}

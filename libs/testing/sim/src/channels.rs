@@ -1,0 +1,110 @@
+//! The effect of replication statements on a server's channels.
+
+use std::time::Duration;
+
+use bloodraven_ports::ReplicationSource;
+
+use crate::replica::Replica;
+use crate::server::Server;
+use crate::statement::Refusal;
+
+/// The lag of a new channel that has no predecessor to inherit it from.
+const LAG: Duration = Duration::from_millis(5);
+
+impl Server {
+    /// Starts the receivers. Whether a receiver acknowledges is fixed when it starts.
+    pub(crate) fn start_receivers(&mut self, up_at: Duration) {
+        let acknowledges = self.semi_sync_replica == Some(true);
+        for channel in &mut self.channels {
+            if !channel.io_started {
+                channel.io_started = true;
+                channel.up_at = up_at;
+                channel.acknowledges = acknowledges;
+            }
+        }
+    }
+
+    pub(crate) fn stop_receivers(&mut self) {
+        self.channels.iter_mut().for_each(|channel| channel.io_started = false);
+    }
+
+    pub(crate) fn stop_appliers(&mut self) {
+        self.channels.iter_mut().for_each(|channel| channel.sql_started = false);
+    }
+
+    pub(crate) fn stop_replica(&mut self) -> Result<(), Refusal> {
+        if self.mysqld.is_locked_for_backup() && self.channels.iter().any(|one| one.sql_started) {
+            return Err((3857, "the instance is locked for backup"));
+        }
+        self.channels.iter_mut().for_each(Replica::stop);
+        Ok(())
+    }
+
+    pub(crate) fn start_replica(&mut self, up_at: Duration) -> Result<(), Refusal> {
+        self.is_replica()?;
+        self.start_receivers(up_at);
+        self.channels.iter_mut().for_each(|one| one.start(up_at));
+        Ok(())
+    }
+
+    /// Points the receivers at another source and rescans its transactions from the start.
+    pub(crate) fn receive_from(&mut self, source: &ReplicationSource, up_at: Duration) {
+        for channel in &mut self.channels {
+            channel.source = (source.host.clone(), source.port);
+            channel.position = 0;
+        }
+        self.start_receivers(up_at);
+    }
+
+    pub(crate) fn apply_relay_log(&mut self, drop_delay: bool, up_at: Duration) -> Result<(), Refusal> {
+        self.is_replica()?;
+        for channel in &mut self.channels {
+            channel.sql_started = true;
+            channel.up_at = up_at;
+            if drop_delay {
+                channel.delay = Duration::ZERO;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn reset_replica_all(&mut self) -> Result<(), Refusal> {
+        if self.replicates() {
+            return Err((3081, "the replication threads run"));
+        }
+        self.channels.clear();
+        Ok(())
+    }
+
+    pub(crate) fn change_source(&mut self, source: &ReplicationSource) -> Result<(), Refusal> {
+        if self.replicates() {
+            return Err((3021, "the replication threads run"));
+        }
+        let lag = self.channels.first().map_or(LAG, |one| one.lag);
+        let mut channel = Replica::running((source.host.clone(), source.port), lag);
+        // Options that the statement does not name keep their values.
+        channel.delay = self.channels.first().map(|one| one.delay).unwrap_or_default();
+        channel.stop();
+        self.channels = vec![channel];
+        Ok(())
+    }
+
+    pub(crate) fn set_source_delay(&mut self, delay: Duration) -> Result<(), Refusal> {
+        if self.channels.iter().any(|one| one.sql_started) {
+            return Err((3085, "the applier runs"));
+        }
+        self.channels.iter_mut().for_each(|channel| channel.delay = delay);
+        Ok(())
+    }
+
+    fn is_replica(&self) -> Result<(), Refusal> {
+        if self.channels.is_empty() {
+            return Err((1200, "the server is no replica"));
+        }
+        Ok(())
+    }
+
+    fn replicates(&self) -> bool {
+        self.channels.iter().any(|one| one.io_started || one.sql_started)
+    }
+}

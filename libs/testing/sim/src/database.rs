@@ -1,0 +1,307 @@
+//! The database port over the world's servers.
+
+mod session;
+
+use std::time::Duration;
+
+use bloodraven_ports::{Database, DatabaseError, ServerAddress};
+use bloodraven_types::SiteName;
+
+use crate::call::{Call, Fate};
+use crate::held_up::LOCK_WAIT;
+
+use crate::server::{Link, Server, ServerSession};
+use crate::statement::{Answer, Applied, Fault, Kind, Statement, no_answer, refused};
+use crate::world::{Arrival, Outcome, World, WorldState};
+
+/// The connection timeout.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The statement timeout.
+pub const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+/// One-way network latency between a controller and a server.
+const NETWORK_LATENCY: std::ops::RangeInclusive<Duration> = Duration::from_micros(100)..=Duration::from_micros(900);
+/// Poll interval while a statement waits inside the server.
+const WAIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long `STOP REPLICA` waits for the rest of a transaction.
+const STOP_REPLICA_DELAY: Duration = Duration::from_secs(60);
+
+/// The servers of a world.
+#[derive(Clone)]
+pub struct SimDatabase(World);
+
+/// One pinned session.
+pub struct SimSession {
+    world: World,
+    address: ServerAddress,
+    site: SiteName,
+    id: u64,
+    broken: bool,
+}
+
+/// A statement that was sent.
+struct Sent {
+    ticket: u64,
+    reply_at: Duration,
+    fault: Option<Fault>,
+}
+
+impl World {
+    /// The databases of this world.
+    pub fn database(&self) -> SimDatabase {
+        SimDatabase(self.clone())
+    }
+}
+
+impl Database for SimDatabase {
+    type Session = SimSession;
+
+    async fn open(&self, address: &ServerAddress) -> Result<SimSession, DatabaseError> {
+        let sent = self.0.time.now();
+        let travel = self.0.state().random.duration(&NETWORK_LATENCY);
+        self.0.time.sleep(travel).await;
+        let unreachable = |detail: &str| DatabaseError::Unreachable {
+            site: address.site.clone(),
+            detail: detail.to_owned(),
+        };
+        let opened = {
+            let mut state = self.0.state();
+            state.connect(address, self.0.who())
+        };
+        match opened {
+            Ok((site, id)) => {
+                // From here on, a caller that is dropped leaves a session behind, as on a real server.
+                let session = SimSession {
+                    world: self.0.clone(),
+                    address: address.clone(),
+                    site,
+                    id,
+                    broken: false,
+                };
+                self.0.time.sleep(travel).await;
+                Ok(session)
+            }
+            Err(Some(error)) => Err(error),
+            Err(None) => {
+                self.0.time.sleep_until(sent + CONNECT_TIMEOUT).await;
+                Err(unreachable("no answer"))
+            }
+        }
+    }
+
+    async fn try_replication_login(&self, address: &ServerAddress) -> Result<(), DatabaseError> {
+        self.log_in(address).await
+    }
+}
+
+impl SimDatabase {
+    /// Tests the replication credentials by connecting, without leaving a session behind.
+    async fn log_in(&self, address: &ServerAddress) -> Result<(), DatabaseError> {
+        let fault = self.0.state().strike(&address.site, Kind::ReplicationLogin);
+        if let Some(Fault::Refuse(code)) = fault {
+            return Err(refused(
+                &address.site,
+                Kind::ReplicationLogin,
+                code,
+                "as the test wants it",
+            ));
+        }
+        self.open(address).await.map(drop)
+    }
+}
+
+impl WorldState {
+    /// Opens a session. `Err(None)` means that the server does not respond.
+    fn connect(&mut self, address: &ServerAddress, by: &'static str) -> Result<(SiteName, u64), Option<DatabaseError>> {
+        let wanted = (address.host.clone(), address.port);
+        let found = self.servers.values().find(|server| server.address == wanted);
+        let Some((site, link)) = found.map(|server| (server.site.clone(), server.answers())) else {
+            return Err(None);
+        };
+        if !self.reaches_site(by, &site) || !self.hears_site(by, &site) {
+            return Err(None);
+        }
+        match (self.strike(&site, Kind::Open), link) {
+            (Some(Fault::Refuse(code)), Link::Up) => {
+                return Err(Some(refused(&site, Kind::Open, code, "as the test wants it")));
+            }
+            (Some(Fault::Slow(_)) | None, Link::Up) => {}
+            (Some(_), Link::Up) | (_, Link::Silent) => return Err(None),
+            (_, Link::Refusing) => return Err(Some(no_answer(&site, Kind::Open, "connection refused"))),
+        }
+        let id = self.next_session;
+        self.next_session += 1;
+        if let Some(server) = self.servers.get_mut(&site) {
+            if let Err(refusal) = server.mysqld.connect(id, true, LOCK_WAIT) {
+                return Err(Some(refused(&site, Kind::Open, refusal.number(), &refusal.to_string())));
+            }
+            server.sessions.insert(id, ServerSession::default());
+        }
+        Ok((site, id))
+    }
+
+    fn strike(&mut self, site: &SiteName, kind: Kind) -> Option<Fault> {
+        let fault = self.rules.iter_mut().find_map(|rule| rule.strike(site, kind))?;
+        // The server was unreliable until now, so it counts as newly reachable.
+        self.mark_reachable(site);
+        Some(fault)
+    }
+
+    /// Sends a statement and schedules its arrival.
+    fn send(&mut self, by: &'static str, site: &SiteName, session: u64, statement: Statement) -> Sent {
+        let waits = statement.kind() == Kind::StopReplica && self.waits_for_rest(site);
+        let waits = waits.then_some(Fault::Unsettled(Applied::Later(STOP_REPLICA_DELAY)));
+        let fault = self.strike(site, statement.kind()).or(waits);
+        let travel = self.random.duration(&NETWORK_LATENCY);
+        let sent = self.now;
+        let mut at = sent + travel;
+        let fate = match &fault {
+            None => Fate::Answered,
+            Some(Fault::Refuse(code)) => Fate::Refused(*code),
+            Some(Fault::Slow(extra)) => {
+                at += *extra;
+                Fate::Answered
+            }
+            Some(Fault::Killed { applied: true } | Fault::Unsettled(Applied::Before)) => Fate::Unanswered,
+            Some(Fault::Killed { applied: false } | Fault::Unsettled(Applied::Never) | Fault::Unreachable) => {
+                Fate::Lost
+            }
+            Some(Fault::Unsettled(Applied::Later(delay))) => {
+                at += STATEMENT_TIMEOUT + *delay;
+                Fate::Unanswered
+            }
+        };
+        if let Some(session) = self
+            .servers
+            .get_mut(site)
+            .and_then(|one| one.sessions.get_mut(&session))
+        {
+            session.pending += 1;
+        }
+        let ticket = self.schedule(at, |ticket| {
+            Arrival::Call(Call {
+                ticket,
+                site: site.clone(),
+                by,
+                sent,
+                session,
+                statement,
+                fate,
+            })
+        });
+        Sent {
+            ticket,
+            reply_at: at + travel,
+            fault,
+        }
+    }
+
+    fn orphan(&mut self, site: &SiteName, id: u64) {
+        let lingering = self.lingering;
+        let lingers = lingering > 0 && self.random.chance(lingering);
+        let Some(server) = self.servers.get_mut(site) else {
+            return;
+        };
+        let Some(session) = server.sessions.get_mut(&id) else {
+            return;
+        };
+        session.orphaned = true;
+        session.lingers = lingers;
+        if !lingers && session.pending == 0 {
+            server.end_session(id);
+        }
+    }
+}
+
+impl SimSession {
+    async fn call(&mut self, statement: Statement) -> Result<Answer, DatabaseError> {
+        let kind = statement.kind();
+        if self.broken {
+            return Err(DatabaseError::Unreachable {
+                site: self.site.clone(),
+                detail: "the session has ended".to_owned(),
+            });
+        }
+        let who = self.world.who();
+        let pretended = self.world.state().pretended(who, &statement);
+        if let Some(answer) = pretended {
+            return Ok(answer);
+        }
+        let result = self.ask(statement).await;
+        self.world.state().misread(who, &self.site, kind, result)
+    }
+
+    async fn ask(&mut self, statement: Statement) -> Result<Answer, DatabaseError> {
+        let kind = statement.kind();
+        let began = self.world.time.now();
+        let sent = self
+            .world
+            .state()
+            .send(self.world.who(), &self.site, self.id, statement);
+        let give_up = began + STATEMENT_TIMEOUT;
+        self.world.time.sleep_until(sent.reply_at.min(give_up)).await;
+        while self.world.time.now() < give_up && self.world.state().is_held_up(&self.site, self.id) {
+            self.world.time.sleep(WAIT_POLL_INTERVAL).await;
+        }
+        let outcome = self.world.state().results.remove(&sent.ticket);
+        match outcome {
+            Some(Outcome::Call(Ok(answer))) => Ok(answer),
+            Some(Outcome::Call(Err(error))) => {
+                self.broken = error.is_no_answer();
+                Err(error)
+            }
+            Some(Outcome::Silence | Outcome::Request(_) | Outcome::Lease(_)) | None => {
+                self.broken = true;
+                Err(self.timed_out(kind, &sent, give_up).await)
+            }
+        }
+    }
+
+    /// Builds the error for a timed-out statement, which depends on whether the session could be killed.
+    async fn timed_out(&self, kind: Kind, sent: &Sent, give_up: Duration) -> DatabaseError {
+        if sent.fault != Some(Fault::Unreachable) {
+            self.world.time.sleep_until(give_up).await;
+        }
+        let unsettled = matches!(sent.fault, Some(Fault::Unsettled(_)));
+        let mut state = self.world.state();
+        state.results.remove(&sent.ticket);
+        let by = self.world.who();
+        let up = state.servers.get(&self.site).map(Server::answers) == Some(Link::Up);
+        let reachable = up && state.reaches_site(by, &self.site) && state.hears_site(by, &self.site);
+        let detail = "no answer in time";
+        if !reachable || unsettled || sent.fault == Some(Fault::Unreachable) {
+            return no_answer(&self.site, kind, detail);
+        }
+        if let Some(error) = state.abandoned(&self.site, kind) {
+            state.witness.told_dead.insert(self.id);
+            return error;
+        }
+        // The session was killed from another connection and confirmed gone, so a statement still in flight has no
+        // effect.
+        if let Some(server) = state.servers.get_mut(&self.site) {
+            server.end_session(self.id);
+        }
+        DatabaseError::Killed {
+            site: self.site.clone(),
+            statement: kind.text().to_owned(),
+            timeout: STATEMENT_TIMEOUT,
+        }
+    }
+
+    async fn done(&mut self, statement: Statement) -> Result<(), DatabaseError> {
+        self.call(statement).await.map(drop)
+    }
+
+    fn unexpected(&self, kind: Kind) -> DatabaseError {
+        DatabaseError::Malformed {
+            site: self.site.clone(),
+            statement: kind.text().to_owned(),
+            detail: "an answer of another form".to_owned(),
+        }
+    }
+}
+
+impl Drop for SimSession {
+    fn drop(&mut self) {
+        self.world.state().orphan(&self.site, self.id);
+    }
+}

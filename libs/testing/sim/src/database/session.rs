@@ -1,0 +1,317 @@
+//! The statements of the database port, on a simulated session.
+
+use std::time::Duration;
+
+use bloodraven_gtid::GtidSet;
+use bloodraven_ports::{
+    ApplicationSession, AuthorityTaken, BlockedApplier, BlockingSession, DatabaseError, DatabaseSession,
+    GuardObservation, ReplicationSource, SemiSync, ServerAddress, ServerExamination, ServerObservation, TableLocks,
+};
+use bloodraven_types::ServerUuid;
+use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings};
+use bloodraven_types::observation::ScheduledEvent;
+
+use super::{SimSession, WAIT_POLL_INTERVAL};
+use crate::mutant::Mutant;
+use crate::server::{Link, Server};
+use crate::statement::{Answer, Kind, Statement, no_answer, refused};
+
+impl SimSession {
+    /// Makes one round trip, then accesses the server model directly.
+    async fn inspect<T>(&mut self, read: impl FnOnce(&mut Server, Duration) -> T) -> Result<T, DatabaseError> {
+        self.executed().await?;
+        let mut state = self.world.state();
+        let now = state.now();
+        let answer = state.servers.get_mut(&self.site).map(|server| read(server, now));
+        answer.ok_or_else(|| self.unexpected(Kind::Executed))
+    }
+}
+
+impl DatabaseSession for SimSession {
+    fn address(&self) -> &ServerAddress {
+        &self.address
+    }
+
+    async fn observe(&mut self) -> Result<ServerObservation, DatabaseError> {
+        let answer = self.call(Statement::Observe).await?;
+        let Answer::Observation(observation) = answer else {
+            return Err(self.unexpected(Kind::Observe));
+        };
+        Ok(*observation)
+    }
+
+    async fn executed(&mut self) -> Result<(ServerUuid, String), DatabaseError> {
+        let answer = self.call(Statement::Executed).await?;
+        let Answer::Executed(uuid, set) = answer else {
+            return Err(self.unexpected(Kind::Executed));
+        };
+        Ok((uuid, set))
+    }
+
+    async fn purged(&mut self) -> Result<String, DatabaseError> {
+        self.examine().await.map(|examined| examined.gtid_purged)
+    }
+
+    async fn has_tables(&mut self) -> Result<bool, DatabaseError> {
+        self.executed().await?;
+        let state = self.world.state();
+        Ok(state.servers.get(&self.site).is_some_and(|server| server.has_tables))
+    }
+
+    /// Every simulated server has the guard's event. The event runs while the scheduler is on; a read-only server need
+    /// not be running it yet.
+    async fn guard(&mut self) -> Result<GuardObservation, DatabaseError> {
+        self.executed().await?;
+        let state = self.world.state();
+        let server = state.servers.get(&self.site);
+        let runs = server.is_some_and(|server| server.event_scheduler) && !state.has_mutant(Mutant::GuardMissing);
+        Ok(GuardObservation {
+            event_enabled: true,
+            scheduler_on: server.is_some_and(|server| server.event_scheduler),
+            lock_held: server.is_some_and(|server| server.guarded_until > state.now()),
+            watches: runs || server.is_some_and(|server| server.read_only),
+        })
+    }
+
+    async fn take_authority(&mut self) -> Result<AuthorityTaken, DatabaseError> {
+        let answer = self.call(Statement::TakeAuthority).await?;
+        let Answer::Taken(taken) = answer else {
+            return Err(self.unexpected(Kind::TakeAuthority));
+        };
+        Ok(taken)
+    }
+
+    async fn release_authority(&mut self) -> Result<(), DatabaseError> {
+        self.done(Statement::ReleaseAuthority).await
+    }
+
+    async fn set_super_read_only(&mut self) -> Result<(), DatabaseError> {
+        self.done(Statement::SetSuperReadOnly).await
+    }
+
+    async fn open_for_writes(&mut self) -> Result<(), DatabaseError> {
+        self.done(Statement::OpenForWrites).await
+    }
+
+    async fn application_sessions(&mut self) -> Result<Vec<ApplicationSession>, DatabaseError> {
+        let answer = self.call(Statement::ApplicationSessions).await?;
+        let Answer::Applications(sessions) = answer else {
+            return Err(self.unexpected(Kind::ApplicationSessions));
+        };
+        Ok(sessions)
+    }
+
+    async fn kill(&mut self, session: u64) -> Result<(), DatabaseError> {
+        self.done(Statement::Kill(session)).await
+    }
+
+    async fn kill_all(&mut self, sessions: &[ApplicationSession]) -> Result<Vec<u64>, DatabaseError> {
+        let mut denied = Vec::new();
+        for session in sessions {
+            match self.kill(session.id).await {
+                Err(error) if error.is_denied_kill() => denied.push(session.id),
+                killed => killed?,
+            }
+        }
+        Ok(denied)
+    }
+
+    async fn settings(&mut self) -> Result<ServerSettings, DatabaseError> {
+        self.inspect(|server, _| server.reported_settings()).await
+    }
+
+    async fn channel_settings(&mut self) -> Result<Vec<ChannelSettings>, DatabaseError> {
+        self.inspect(|server, now| server.reported_channels(now)).await
+    }
+
+    async fn commit_activity(&mut self) -> Result<CommitActivity, DatabaseError> {
+        let mut activity = CommitActivity::default();
+        activity.semi_sync = self.semi_sync().await?.source;
+        (activity.waiting, activity.gtid_executed) = self
+            .inspect(|server, now| (server.waiting_commit(now), server.reported_gtid_set()))
+            .await?;
+        Ok(activity)
+    }
+
+    async fn blocked_applier(&mut self) -> Result<Option<BlockedApplier>, DatabaseError> {
+        let holder = self.inspect(|server, _| server.applier_blocker()).await?;
+        Ok(holder.map(|holder| BlockedApplier {
+            state: "Waiting for table metadata lock".to_owned(),
+            sessions: vec![holder],
+        }))
+    }
+
+    async fn table_locks(&mut self) -> Result<Option<TableLocks>, DatabaseError> {
+        // A simulated dump blocks only the applier.
+        Ok(None)
+    }
+
+    async fn changes_no_data(&mut self, transactions: &GtidSet) -> Result<bool, DatabaseError> {
+        self.inspect(|server, _| server.without_data.contains(transactions))
+            .await
+    }
+
+    async fn commit_empty(&mut self, transactions: &GtidSet) -> Result<(), DatabaseError> {
+        self.inspect(|server, now| server.commit_empty(transactions, now)).await
+    }
+
+    async fn start_event_scheduler(&mut self) -> Result<(), DatabaseError> {
+        self.inspect(|server, _| server.event_scheduler = true).await
+    }
+
+    async fn set_source_delay(&mut self, seconds: u64) -> Result<(), DatabaseError> {
+        let outcome = self
+            .inspect(|server, _| server.set_source_delay(Duration::from_secs(seconds)))
+            .await?;
+        outcome.map_err(|(code, detail)| DatabaseError::Refused {
+            site: self.site.clone(),
+            statement: "CHANGE REPLICATION SOURCE TO SOURCE_DELAY".to_owned(),
+            code,
+            detail: detail.to_owned(),
+        })
+    }
+
+    async fn fence_blockers(&mut self, longer_than: Duration) -> Result<Vec<BlockingSession>, DatabaseError> {
+        let answer = self.call(Statement::FenceBlockers(longer_than)).await?;
+        let Answer::Blockers(blockers) = answer else {
+            return Err(self.unexpected(Kind::FenceBlockers));
+        };
+        Ok(blockers)
+    }
+
+    async fn examine(&mut self) -> Result<ServerExamination, DatabaseError> {
+        let answer = self.call(Statement::Examine).await?;
+        let Answer::Examination(examination) = answer else {
+            return Err(self.unexpected(Kind::Examine));
+        };
+        Ok(*examination)
+    }
+
+    async fn semi_sync(&mut self) -> Result<SemiSync, DatabaseError> {
+        let answer = self.call(Statement::SemiSync).await?;
+        let Answer::SemiSync(semi_sync) = answer else {
+            return Err(self.unexpected(Kind::SemiSync));
+        };
+        Ok(semi_sync)
+    }
+
+    async fn protect_commits(&mut self, wait_count: u32) -> Result<(), DatabaseError> {
+        self.done(Statement::ProtectCommits(wait_count)).await
+    }
+
+    async fn set_semi_sync_source(&mut self, enabled: bool) -> Result<(), DatabaseError> {
+        self.done(Statement::SetSemiSyncSource(enabled)).await
+    }
+
+    async fn set_semi_sync_replica(&mut self, enabled: bool) -> Result<(), DatabaseError> {
+        self.done(Statement::SetSemiSyncReplica(enabled)).await
+    }
+
+    async fn fence_unacknowledged(&mut self) -> Result<(), DatabaseError> {
+        let outcome = self.done(Statement::FenceUnacknowledged).await;
+        if matches!(outcome, Err(DatabaseError::Refused { .. })) {
+            self.set_semi_sync_source(true).await?;
+            self.let_in().await?;
+        }
+        outcome
+    }
+
+    async fn wait_for_executed(&mut self, gtid_set: &str, timeout: Duration) -> Result<bool, DatabaseError> {
+        let Ok(wanted) = gtid_set.parse::<GtidSet>() else {
+            return Err(refused(&self.site, Kind::WaitForExecuted, 1772, "malformed GTID set"));
+        };
+        let end = self.world.time.now() + timeout;
+        self.done(Statement::WaitForExecuted).await?;
+        loop {
+            let (gone, applied) = {
+                let state = self.world.state();
+                let server = state.servers.get(&self.site);
+                let cut = !state.reaches_site(self.world.who(), &self.site);
+                let gone =
+                    cut || server.is_none_or(|one| one.answers() != Link::Up || !one.sessions.contains_key(&self.id));
+                let applied = server.is_some_and(|one| one.executed().contains(&wanted));
+                (gone, applied || state.believes_caught_up())
+            };
+            if gone {
+                self.broken = true;
+                return Err(no_answer(&self.site, Kind::WaitForExecuted, "the connection is broken"));
+            }
+            let now = self.world.time.now();
+            if applied || now >= end {
+                return Ok(applied);
+            }
+            self.world
+                .time
+                .sleep(WAIT_POLL_INTERVAL.min(end.saturating_sub(now)))
+                .await;
+        }
+    }
+
+    async fn stop_replica(&mut self) -> Result<(), DatabaseError> {
+        self.done(Statement::StopReplica).await
+    }
+
+    async fn waits_for_rest(&mut self) -> Result<bool, DatabaseError> {
+        let answer = self.call(Statement::WaitsForRest).await?;
+        let Answer::Waits(waits) = answer else {
+            return Err(self.unexpected(Kind::WaitsForRest));
+        };
+        Ok(waits)
+    }
+
+    async fn end_waiting_appliers(&mut self) -> Result<(), DatabaseError> {
+        self.done(Statement::EndWaitingAppliers).await
+    }
+
+    async fn receive_from(&mut self, source: &ReplicationSource) -> Result<(), DatabaseError> {
+        self.done(Statement::ReceiveFrom(source.clone())).await
+    }
+
+    async fn reset_replica_all(&mut self) -> Result<(), DatabaseError> {
+        self.done(Statement::ResetReplicaAll).await
+    }
+
+    async fn change_source(&mut self, source: &ReplicationSource) -> Result<(), DatabaseError> {
+        self.done(Statement::ChangeSource(source.clone())).await
+    }
+
+    async fn apply_relay_log(&mut self, drop_delay: bool) -> Result<(), DatabaseError> {
+        self.done(Statement::ApplyRelayLog { drop_delay }).await
+    }
+
+    async fn stop_receiver(&mut self) -> Result<(), DatabaseError> {
+        self.done(Statement::StopReceiver).await
+    }
+
+    async fn start_receiver(&mut self) -> Result<(), DatabaseError> {
+        self.done(Statement::StartReceiver).await
+    }
+
+    async fn start_replica(&mut self) -> Result<(), DatabaseError> {
+        self.done(Statement::StartReplica).await
+    }
+
+    async fn scheduled_events(&mut self) -> Result<Vec<ScheduledEvent>, DatabaseError> {
+        let answer = self.call(Statement::ScheduledEvents).await?;
+        let Answer::Events(events) = answer else {
+            return Err(self.unexpected(Kind::ScheduledEvents));
+        };
+        Ok(events)
+    }
+
+    async fn enable_event(&mut self, event: &ScheduledEvent) -> Result<(), DatabaseError> {
+        self.done(Statement::EnableEvent(event.clone())).await
+    }
+
+    async fn shut_for_clone(&mut self) -> Result<(), DatabaseError> {
+        self.done(Statement::ShutForClone).await
+    }
+
+    async fn clone_from(&mut self, donor: &ReplicationSource) -> Result<(), DatabaseError> {
+        self.done(Statement::CloneFrom(donor.clone())).await
+    }
+
+    async fn let_in(&mut self) -> Result<(), DatabaseError> {
+        self.done(Statement::LetIn).await
+    }
+}

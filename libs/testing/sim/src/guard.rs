@@ -1,0 +1,190 @@
+//! Local fencing: the sidecar's statements, and the guard inside the server that fences it when no sidecar holds the
+//! guard lock (X-LEASE-03).
+
+use std::time::Duration;
+
+use bloodraven_failover::lease::sidecar::{GuardProbe, ServerProbe, ServerProbeError};
+use bloodraven_types::SiteName;
+
+use crate::held_up::GUARD;
+use crate::invariant::Invariant;
+use crate::journal::Event;
+use crate::mutant::Mutant;
+use crate::mysqld::{self, Variable};
+use crate::processes::sidecar_of;
+use crate::server::{Link, Server};
+use crate::sites::known_site;
+use crate::story::{OnServer, What};
+use crate::world::{Arrival, WorldState};
+
+/// Grace period for a newly started sidecar, which knows nothing about an unresponsive server.
+const SIDECAR_GRACE_PERIOD: Duration = Duration::from_secs(2);
+/// Interval between the guard's checks.
+const GUARD_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long the initial primary may accept writes without a renewal.
+const INITIAL_LEASE_REMAINING: Duration = Duration::from_secs(5);
+/// Time that the guard may take to fence.
+const GUARD_FENCE_TIME: Duration = Duration::from_secs(1);
+/// How long a killed server takes to boot.
+const BOOT_TIME: Duration = Duration::from_secs(3);
+
+impl WorldState {
+    /// Starts the guard in every server, each at a random offset.
+    pub(crate) fn post_guards(&mut self) {
+        let sites: Vec<SiteName> = self.servers.keys().cloned().collect();
+        for site in sites {
+            // The sidecars have started by then.
+            let first = self.now + GUARD_FENCE_TIME + self.random.duration(&(Duration::ZERO..=GUARD_POLL_INTERVAL));
+            // A simulation starts in the middle of a lease, which earlier sidecars have already reported to the guard.
+            let until = self.now + INITIAL_LEASE_REMAINING;
+            self.change(site.as_str(), |server| server.told_until = until);
+            self.schedule(first, |_| Arrival::Guard(site));
+        }
+    }
+
+    /// Runs the guard's event, which fences a writable server whose guard lock is free. A frozen server runs no events.
+    pub(crate) fn run_guard(&mut self, site: SiteName) {
+        let now = self.now;
+        let hangs = self.has_mutant(Mutant::GuardHangsUnderBackup);
+        let writers_stay = self.has_mutant(Mutant::WritersToldByFence);
+        let begins = self.servers.get(&site).is_some_and(|server| {
+            let runs = server.link != Link::Refusing && !server.frozen && !(hangs && server.mysqld.scheduler_waits());
+            let fenced = server.read_only && server.super_read_only;
+            runs && !fenced && server.guarded_until.max(server.told_until) <= now && !server.mysqld.is_connected(GUARD)
+        });
+        if begins && !self.has_mutant(Mutant::GuardMissing) {
+            self.by_sidecar(
+                &site,
+                "guard",
+                "fencing because no sidecar holds the guard lock",
+                |server| {
+                    server
+                        .offline_before_guard
+                        .get_or_insert(server.mysqld.variables.offline_mode);
+                    server.go_offline();
+                    // Kill the sessions that may still write first. Otherwise a client could receive an acknowledgement for
+                    // a commit that only this site has.
+                    if !writers_stay {
+                        server.end_writers();
+                    }
+                    server.let_go();
+                    server.mysqld.set_at_once(Variable::EventScheduler, false);
+                },
+            );
+            self.ask_locally(&site, GUARD, mysqld::Statement::Set(Variable::SuperReadOnly, true));
+        }
+        self.handle_guard_result(&site);
+        self.schedule(now + GUARD_POLL_INTERVAL, |_| Arrival::Guard(site));
+    }
+
+    /// Handles the result of the guard's fence. On success, restores the other settings; on failure, kills the blocking
+    /// sessions before the next attempt.
+    fn handle_guard_result(&mut self, site: &SiteName) {
+        let Some(outcome) = self.local_answer(site, GUARD) else {
+            return;
+        };
+        self.change(site.as_str(), |server| {
+            server.mysqld.kill_session(GUARD);
+            if outcome.is_err() {
+                server.end_blocking_sessions();
+                return;
+            }
+            server.offline_mode = server.offline_before_guard.take().unwrap_or(false);
+            server.mysqld.set_at_once(Variable::EventScheduler, true);
+        });
+    }
+
+    /// Probes the server as a process on the same host would.
+    pub(crate) fn probe_locally(&self, site: &SiteName) -> Result<ServerProbe, ServerProbeError> {
+        let Some(server) = self.servers.get(site) else {
+            return Err(ServerProbeError::Silent);
+        };
+        if server.frozen {
+            return Err(ServerProbeError::Silent);
+        }
+        match server.link {
+            Link::Refusing => Err(ServerProbeError::Gone),
+            Link::Silent => Err(ServerProbeError::Silent),
+            Link::Up => Ok(ServerProbe {
+                server_uuid: server.uuid,
+                writable: !self.reads_fenced(server) && !server.is_shut_for_clone(),
+                offline_mode: server.offline_mode,
+                guard: GuardProbe {
+                    watches: !self.has_mutant(Mutant::GuardMissing),
+                    has_fenced: false,
+                },
+            }),
+        }
+    }
+
+    /// Whether the server reads as fenced. `super_read_only` alone is not enough: it reads ON while a fence still waits
+    /// for its locks.
+    fn reads_fenced(&self, server: &Server) -> bool {
+        let shown = server.mysqld.shown();
+        shown.super_read_only && (shown.read_only || self.has_mutant(Mutant::OneFlagTakenForFence))
+    }
+
+    /// Records in the journal an action that a sidecar is about to take.
+    pub(crate) fn record_sidecar_action(&mut self, site: &SiteName, by: &'static str, what: &'static str) {
+        self.note(|| Event::Guarded {
+            site: site.clone(),
+            by,
+            what,
+        });
+    }
+
+    /// Applies a change by the sidecar or guard, and marks the server as disturbed because a run's assumptions may no
+    /// longer hold.
+    pub(crate) fn by_sidecar(
+        &mut self,
+        site: &SiteName,
+        by: &'static str,
+        what: &'static str,
+        change: impl FnOnce(&mut Server),
+    ) {
+        self.record_sidecar_action(site, by, what);
+        self.mark_disturbed(site.as_str());
+        self.change(site.as_str(), change);
+    }
+
+    /// Makes the server writable for the `SidecarUnfences` mutant, and records the violation.
+    pub(crate) fn open_as_sidecar(&mut self, site: &SiteName, by: &'static str) {
+        self.by_sidecar(site, by, "super_read_only=OFF", Server::open);
+        self.violate(
+            Invariant::OnlyFences,
+            format_args!("\"{site}\" was opened by its sidecar"),
+        );
+    }
+
+    /// Freezes a server's process.
+    pub(crate) fn freeze(&mut self, site: &str) {
+        self.mark_disturbed(site);
+        let now = self.now();
+        self.witness.frozen_at.insert(SiteName::new(site), now);
+        self.change(site, |server| server.frozen = true);
+    }
+
+    /// Resumes a frozen server, which may still be writable. A running sidecar would have killed it when its permission
+    /// expired. If the sidecar was also unavailable, only the guard remains, and it gets a second to fence.
+    pub(crate) fn thaw(&mut self, site: &str) {
+        let site = SiteName::new(site);
+        let Some(since) = self.witness.frozen_at.remove(&site) else {
+            return;
+        };
+        if self.was_away_since(sidecar_of(&site), since.saturating_sub(SIDECAR_GRACE_PERIOD)) {
+            let until = self.now() + GUARD_FENCE_TIME + SIDECAR_GRACE_PERIOD;
+            self.witness.excused_until.insert(site.clone(), until);
+        }
+        self.change(site.as_str(), |server| server.frozen = false);
+        self.judge_writers(None);
+    }
+
+    /// Sends SIGKILL to a server, which restarts read-only shortly afterwards.
+    pub(crate) fn kill_server(&mut self, site: &SiteName) {
+        let Some(name) = known_site(site) else { return };
+        self.restart_server(name);
+        self.change(name, |server| server.link = Link::Refusing);
+        let what = What::Server(name, OnServer::Down(BOOT_TIME));
+        self.schedule(self.now + BOOT_TIME, |_| Arrival::Relief(what));
+    }
+}

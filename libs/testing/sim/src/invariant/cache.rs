@@ -1,0 +1,170 @@
+//! Invariants for the caches.
+
+use std::time::Duration;
+
+use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_ports::CacheTakeover;
+use bloodraven_types::cache::CachePhase;
+use bloodraven_types::record::Sessions;
+use bloodraven_types::{Group, Phase, PlannedFailover, SiteName, StepState};
+
+use super::Invariant;
+use crate::cache::{CacheAnswers, SimCaches};
+use crate::world::{World, WorldState};
+
+/// How long a claim read still authorizes a cache takeover: its maximum age when the command is sent, plus the network
+/// delay.
+const MAX_CLAIM_AGE: Duration = Duration::from_millis(200);
+
+impl WorldState {
+    /// Checks that a record reports sessions as preserved only if the takeover moved every acknowledged write.
+    pub(super) fn judge_sessions(&mut self, last: Option<&PlannedFailover>, next: &PlannedFailover) {
+        let preserved = |run: &PlannedFailover| {
+            run.dragonfly.as_ref().and_then(|cache| cache.sessions) == Some(Sessions::Preserved)
+        };
+        if preserved(next) && !last.is_some_and(preserved) && self.caches().moved_all != Some(true) {
+            self.violate(
+                Invariant::TrueSessions,
+                "sessions are reported as preserved, but some were lost",
+            );
+        }
+    }
+}
+
+impl World {
+    /// Checks the caches at the end of a simulation, after they have had time to recover from all faults.
+    pub(crate) fn judge_caches(&self, quiet: bool) {
+        let group = self.group();
+        let mut state = self.state();
+        let violations = state.caches().violations();
+        for violation in violations {
+            state.violate(Invariant::OneTakeover, violation);
+        }
+        if claim::holder(&group) == Claim::Free && !is_settled(&state, &group) {
+            let detail = format!("{:?}, labels {:?}", group.status.dragonfly, state.caches().labels);
+            state.violate(Invariant::CachesSettle, detail);
+        }
+        let sessions = group.run().and_then(|run| run.dragonfly.as_ref()?.sessions);
+        if quiet && sessions != Some(Sessions::Preserved) {
+            state.violate(
+                Invariant::Progress,
+                format_args!("no faults were injected, but the sessions are {sessions:?}"),
+            );
+        }
+    }
+}
+
+impl SimCaches {
+    /// Checks an incoming takeover: the record or status must announce it, it must be the first for that intent, and
+    /// its timeout must fit the group's budget.
+    pub(crate) fn judge_takeover(&self, takeover: &CacheTakeover) {
+        let group = self.world.group();
+        let (announced, whose) = announcement(&group);
+        let budget = group
+            .spec
+            .dragonfly
+            .as_ref()
+            .map_or(Duration::ZERO, |cache| cache.planned_failover.max_sync_wait.get());
+        // Excuse a promoter that read the object just before an administrator recreated it.
+        let rivalled = {
+            let state = self.world.state();
+            let lately = state.now().saturating_sub(MAX_CLAIM_AGE);
+            state.witness.rival.is_some_and(|at| at >= lately)
+        };
+        let mut caches = self.state();
+        if !announced && !rivalled {
+            caches.violate("a takeover was not announced in the record or status");
+        }
+        let asked = caches.asked.entry(whose).or_default();
+        *asked += 1;
+        if *asked > 1 {
+            caches.violate("a takeover was requested twice");
+        }
+        if takeover.timeout_seconds > budget.as_secs() + 1 {
+            let seconds = takeover.timeout_seconds;
+            caches.violate(format!("takeover timeout is {seconds} s (limit {budget:?})"));
+        }
+    }
+
+    /// Checks the promotion of a cache replica: its old master must be gone, or the record must show that the master's
+    /// site is no longer the MySQL primary.
+    pub(crate) fn judge_lead(&self, replica: &SiteName) {
+        let group = self.world.group();
+        let mut caches = self.state();
+        if claim::holder(&group) != Claim::Free && !announced_before_the_run(&group) {
+            caches.violate("a cache replica was promoted while a run or controller holds the claim");
+        }
+        let Some(master) = caches.servers.get(replica).and_then(|server| server.follows.clone()) else {
+            return;
+        };
+        let lives = caches
+            .servers
+            .get(&master)
+            .is_some_and(|server| server.follows.is_none() && server.answers != CacheAnswers::Gone);
+        let moved = group
+            .status
+            .active_site
+            .as_ref()
+            .is_some_and(|active| *active != master)
+            && group
+                .status
+                .last_failover
+                .as_ref()
+                .is_some_and(|last| last.target != master);
+        let same = caches.servers.get(&master).map(|server| server.history)
+            == caches.servers.get(replica).map(|server| server.history);
+        if lives && same && !moved {
+            caches.violate(format!(
+                "\"{replica}\" was promoted while its master at \"{master}\" is still running"
+            ));
+        }
+    }
+}
+
+/// Whether a cache promotion outside a run was announced while the claim was free. A run that took the claim later
+/// waits for that promotion.
+fn announced_before_the_run(group: &Group) -> bool {
+    let promotion = group
+        .status
+        .dragonfly
+        .as_deref()
+        .and_then(|status| status.promotion.as_ref());
+    let claimed = group.run().and_then(|run| run.claim_time);
+    promotion.is_some_and(|promotion| {
+        promotion.state == StepState::Intended && claimed.is_some_and(|claimed| claimed >= promotion.intent_time)
+    })
+}
+
+/// Returns whether the object announces a takeover, and a key that identifies the intent.
+fn announcement(group: &Group) -> (bool, String) {
+    let run = group.run().filter(|run| run.phase == Phase::PromotingDragonfly);
+    let intended = run.and_then(|run| run.dragonfly.as_ref()?.takeover.as_ref());
+    if let (Some(run), Some(takeover)) = (run, intended) {
+        return (takeover.state == StepState::Intended, run.run_id.to_string());
+    }
+    let promotion = group
+        .status
+        .dragonfly
+        .as_deref()
+        .and_then(|status| status.promotion.as_ref());
+    match promotion {
+        Some(promotion) => (
+            promotion.state == StepState::Intended,
+            promotion.intent_time.to_string(),
+        ),
+        None => (false, String::new()),
+    }
+}
+
+/// Whether the Service routes to a single master, or the status explains the problem.
+fn is_settled(state: &WorldState, group: &Group) -> bool {
+    let Some(status) = group.status.dragonfly.as_deref() else {
+        return false;
+    };
+    match (status.phase, &status.active_site) {
+        (CachePhase::Ready, Some(site)) => state.caches().is_served_by(group, site),
+        // A replication cycle never resolves without help, so one cache must have been made master.
+        (CachePhase::Degraded, _) => !status.message.is_empty() && !state.caches().no_cache_leads(),
+        (_, _) => false,
+    }
+}

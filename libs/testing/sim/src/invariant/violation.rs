@@ -1,0 +1,104 @@
+//! The invariants, and the record of a violation.
+
+use std::fmt;
+use std::time::Duration;
+
+/// A property that must hold in every simulation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Invariant {
+    /// At most one site accepts writes at a time.
+    OneWriter,
+    /// A role changes only as the committed record announces, and only by a process that has just read the record.
+    Announced,
+    /// Only the session that holds the server's role lock changes its role.
+    UnderLock,
+    /// A statement that was reported as killed never takes effect afterwards.
+    DeadStatement,
+    /// A target is made writable only after recent probes of the source and every required peer.
+    Evidence,
+    /// No command is sent, and no fact acknowledged, before the corresponding record is committed.
+    CommitFirst,
+    /// A role is changed only on the server that the record names.
+    SameServer,
+    /// No step is taken after its deadline.
+    Deadline,
+    /// A target is made writable only if it has exactly the fenced GTID set.
+    ExactSet,
+    /// Every acknowledged write survives.
+    NothingLost,
+    /// Record writes are conditional: revisions increase by one, and other writers' changes are never overwritten.
+    Conditioned,
+    /// Phases follow the order in the reference.
+    Phases,
+    /// Each phase has its own time budget.
+    OwnBudget,
+    /// The reason is valid for the outcome.
+    LegalEnd,
+    /// The recorded outcome matches the state of the servers.
+    TrueEnd,
+    /// A run that needs manual recovery puts automation on hold until an administrator acknowledges the hold.
+    Hold,
+    /// The claim has one holder, and its epoch increases by one each time it is taken.
+    OneClaim,
+    /// Clients are routed to a site only after its promotion is recorded.
+    RecordedFirst,
+    /// The record was true when it was written.
+    TrueRecord,
+    /// A site that acknowledges a client's write holds the write lease or every other candidate's promise (X-LEASE-01,
+    /// X-LEASE-02, X-LEASE-03).
+    Permitted,
+    /// A sidecar that consented to an epoch never makes a promise for an older one, even after a restart (X-LEASE-02).
+    ConsentKept,
+    /// No site is made writable before the old primary's lease expires as recorded, unless the old primary is fenced.
+    LeaseEnd,
+    /// The lease is revoked only from a primary that is actually lost, regardless of what was reported (X-SEC-03).
+    TrueLoss,
+    /// The recorded proof that the old primary stopped is true.
+    TrueProof,
+    /// A holder releases the lease only after it has stopped accepting writes (B46).
+    StoppedFirst,
+    /// With semi-synchronous durability, a newly writable server waits for acknowledgements from its first commit.
+    Protected,
+    /// A sidecar only fences; it never makes a server writable.
+    OnlyFences,
+    /// A target applies all received transactions before its relay log is discarded.
+    NothingThrownAway,
+    /// A cache is promoted only as the object announces, once per intent, and never while its master is running
+    /// (PF-DFY-04, PF-DFY-06).
+    OneTakeover,
+    /// If sessions are reported as preserved, none was lost (PF-DFY-08).
+    TrueSessions,
+    /// After all faults are cleared, the cache Service routes to the master, or the status explains why not.
+    CachesSettle,
+    /// After all faults are cleared, one site accepts writes, or the group reports a wait reason.
+    OneAgain,
+    /// If a safe site exists, writes resume within the lease duration plus 15 s.
+    Served,
+    /// Every run completes and cleans up.
+    Ends,
+    /// Without faults, nothing fails.
+    Progress,
+}
+
+/// A violation of an invariant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation {
+    /// Virtual time since the simulation started.
+    pub at: Duration,
+    /// The violated invariant.
+    pub invariant: Invariant,
+    /// The evidence.
+    pub detail: String,
+}
+
+impl fmt::Display for Invariant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}: {}: {}", self.at, self.invariant, self.detail)
+    }
+}

@@ -1,0 +1,190 @@
+//! The write lease in the simulated API server: conditional writes that may be lost, delayed or accepted without a
+//! response.
+
+use std::time::Duration;
+
+use bloodraven_ports::{LeaseError, LeaseStore};
+use bloodraven_types::{GroupKey, LeaseContent, LeaseDuration, ObjectUid, ResourceVersion, WriteLease};
+
+use crate::api::{ApiServer, LeaseWrite, WriteFault};
+use crate::journal::Event;
+use crate::mutant::Mutant;
+use crate::processes::role::{PROBER, PROMOTER};
+use crate::store::{API_LATENCY, SimStore};
+use crate::world::{Arrival, Outcome, WorldState};
+
+/// Timeout of a lease request.
+pub const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl ApiServer {
+    fn write_lease(
+        &mut self,
+        over: Option<&ResourceVersion>,
+        content: &LeaseContent,
+        conditioned: bool,
+    ) -> Result<WriteLease, LeaseError> {
+        let stale = over != self.lease.as_ref().map(|lease| &lease.version);
+        if stale && conditioned {
+            return Err(LeaseError::Conflict {
+                group: self.key().clone(),
+                version: over.map(ToString::to_string).unwrap_or_default(),
+            });
+        }
+        let lease = WriteLease {
+            uid: ObjectUid::new("write-lease"),
+            version: self.next_version(),
+            state: content.state,
+            holder: content.holder.clone(),
+            duration: content.duration,
+            epoch: content.epoch,
+            peers: content.peers.clone(),
+        };
+        self.lease = Some(lease.clone());
+        Ok(lease)
+    }
+}
+
+impl WorldState {
+    /// Handles a lease write that reaches the API server.
+    pub(crate) fn receive_lease(&mut self, write: LeaseWrite) {
+        if !self.api.answers {
+            return;
+        }
+        if let Some(code) = self.api.forbids_lease {
+            let refused = LeaseError::Refused {
+                group: self.api.key().clone(),
+                code,
+                detail: "as the test wants it".to_owned(),
+            };
+            self.results.insert(write.ticket, Outcome::Lease(Err(refused)));
+            return;
+        }
+        let conditioned = !self.has_mutant(Mutant::LeaseUnconditioned);
+        let result = self.api.write_lease(write.over.as_ref(), &write.content, conditioned);
+        if let Ok(lease) = &result {
+            self.note(|| Event::Leased {
+                by: write.process,
+                lease: Box::new(lease.clone()),
+            });
+            self.leased(write.process, lease);
+        }
+        self.results.insert(write.ticket, Outcome::Lease(result.map(Box::new)));
+    }
+
+    /// Sends a lease write. Returns its ticket, the time of its response, and whether the response arrives.
+    fn send_lease(
+        &mut self,
+        (goes, comes): (bool, bool),
+        process: &'static str,
+        over: Option<ResourceVersion>,
+        content: LeaseContent,
+    ) -> (Option<u64>, Duration, bool) {
+        let misfortune = self.api.misfortune;
+        let unlucky = misfortune > 0 && self.random.chance(misfortune);
+        let fault = unlucky.then(|| self.some_fault());
+        let travel = self.random.duration(&API_LATENCY);
+        let mut at = self.now + travel;
+        let mut reply_at = at + travel + self.api.lease_late;
+        let mut answered = comes;
+        match fault {
+            _ if !goes => return (None, reply_at, false),
+            Some(WriteFault::LostRequest | WriteFault::Refused(_)) => return (None, reply_at, false),
+            Some(WriteFault::LostReply) => answered = false,
+            Some(WriteFault::LateReply(late)) => reply_at += late,
+            Some(WriteFault::LateCommit(late)) => {
+                at += late;
+                answered = false;
+            }
+            Some(WriteFault::Overtaken) | None => {}
+        }
+        let ticket = self.schedule(at, |ticket| {
+            Arrival::Lease(LeaseWrite {
+                ticket,
+                process,
+                over,
+                content,
+            })
+        });
+        (Some(ticket), reply_at, answered)
+    }
+}
+
+impl SimStore {
+    async fn unanswered(&self, group: &GroupKey, since: Duration) -> LeaseError {
+        self.0.time.sleep_until(since + LEASE_TIMEOUT).await;
+        LeaseError::NoAnswer {
+            group: group.clone(),
+            detail: "no answer in time".to_owned(),
+        }
+    }
+
+    /// The response that the `GrantNotSent` mutant fabricates instead of sending the write.
+    fn lease_pretended(&self, over: Option<&WriteLease>, content: &LeaseContent) -> Option<WriteLease> {
+        let pretends = self.0.who() == PROMOTER && self.0.state().has_mutant(Mutant::GrantNotSent);
+        over.filter(|_| pretends).map(|over| WriteLease {
+            state: content.state,
+            holder: content.holder.clone(),
+            duration: content.duration,
+            epoch: content.epoch,
+            peers: content.peers.clone(),
+            ..over.clone()
+        })
+    }
+
+    /// Applies the `OwnDuration` mutant to a response.
+    fn lease_misread(&self, mut lease: WriteLease) -> WriteLease {
+        let state = self.0.state();
+        if self.0.who() == PROBER && state.has_mutant(Mutant::OwnDuration) {
+            lease.duration = LeaseDuration::from_duration(state.api.group().spec.sidecar.lease_timeout.get());
+        }
+        lease
+    }
+}
+
+/// Reads and writes the versioned lease in the simulated API server.
+impl LeaseStore for SimStore {
+    async fn read_lease(&self, group: &GroupKey) -> Result<Option<WriteLease>, LeaseError> {
+        let began = self.0.time.now();
+        self.travel().await;
+        if self.ways() != (true, true) || !self.0.state().api.answers {
+            return Err(self.unanswered(group, began).await);
+        }
+        let lease = self.0.state().api.lease.clone();
+        self.travel().await;
+        Ok(lease)
+    }
+
+    async fn write_lease(
+        &self,
+        group: &GroupKey,
+        over: Option<&WriteLease>,
+        content: &LeaseContent,
+    ) -> Result<WriteLease, LeaseError> {
+        if let Some(pretended) = self.lease_pretended(over, content) {
+            return Ok(pretended);
+        }
+        let began = self.0.time.now();
+        let ways = self.ways();
+        let version = over.map(|over| over.version.clone());
+        let (ticket, reply_at, answered) = self.0.state().send_lease(ways, self.0.who(), version, content.clone());
+        self.0.time.sleep_until(reply_at.min(began + LEASE_TIMEOUT)).await;
+        let outcome = ticket.and_then(|ticket| self.0.state().results.remove(&ticket));
+        match outcome {
+            Some(Outcome::Lease(result)) if answered && reply_at <= began + LEASE_TIMEOUT => {
+                result.map(|lease| self.lease_misread(*lease))
+            }
+            Some(Outcome::Call(_) | Outcome::Request(_) | Outcome::Lease(_) | Outcome::Silence) | None => {
+                Err(self.unanswered(group, began).await)
+            }
+        }
+    }
+
+    async fn rehearse_lease(
+        &self,
+        group: &GroupKey,
+        _: Option<&WriteLease>,
+        _: &LeaseContent,
+    ) -> Result<(), LeaseError> {
+        self.read_lease(group).await.map(drop)
+    }
+}

@@ -1,0 +1,66 @@
+//! A deterministic simulation behind the ports: database servers, an API server, a bus, labels, DNS and a clock.
+//!
+//! ```text
+//! the control loops of libs/controllers ─► ports ─► World { servers, object, bus, labels } ─► Journal, violations
+//!                                                      ▲
+//!                              seed ─► latency, loss, duplicates, crashes; time advances only when all tasks wait
+//! ```
+//!
+//! The same seed produces the same simulation on every machine. The world checks its invariants continuously and
+//! records each [violation](World::violations), such as two writable sites or a role change that no committed record
+//! announces.
+
+mod acknowledgement;
+pub mod api;
+pub mod bus;
+mod bus_state;
+mod by_hand;
+pub mod cache;
+mod cache_servers;
+mod call;
+pub mod campaign;
+mod channels;
+pub mod clock;
+pub mod database;
+mod execution;
+mod fault_point;
+mod guard;
+mod held_up;
+mod inspection;
+pub mod invariant;
+pub mod journal;
+pub mod lease;
+pub mod mutant;
+pub mod mysqld;
+pub mod network;
+pub mod processes;
+pub mod publication;
+mod published;
+pub mod random;
+mod replica;
+mod replication;
+mod requests;
+mod semi_sync;
+pub mod server;
+pub mod setting;
+mod sidecar_queue;
+pub mod sidecars;
+mod sites;
+pub mod statement;
+mod step_context;
+pub mod store;
+pub mod story;
+pub mod time;
+mod traffic;
+mod transaction;
+mod work;
+mod world;
+
+pub use fault_point::FaultPoint;
+pub use journal::{Event, Journal, Writer};
+pub use processes::{Plan, Processes};
+pub use setting::Setting;
+pub use statement::{Applied, Fault, Kind};
+pub use step_context::SimContext;
+pub use work::Work;
+pub use world::{World, WorldState};

@@ -1,0 +1,308 @@
+//! Mutants between a process and a server: skipped statements and falsified responses.
+#![expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "a mutant changes one case and leaves all others alone"
+)]
+
+use bloodraven_gtid::GtidSet;
+use bloodraven_ports::{AuthorityTaken, Channel, DatabaseError, ServerObservation};
+use bloodraven_types::enums::EmergencyPhase;
+use bloodraven_types::observation::GtidMode;
+use bloodraven_types::{LeaseState, Phase, PlannedFailover, SiteName};
+
+use super::Mutant;
+use crate::database::STATEMENT_TIMEOUT;
+use crate::processes::{FENCER, LAG_WATCHER, PROBER, PROMOTER};
+use crate::statement::{Answer, Kind, Statement, refused};
+use crate::story::Plot;
+use crate::world::WorldState;
+
+/// A site's part in the latest run.
+enum Place {
+    Source,
+    Target,
+    Peer,
+}
+
+fn place(run: &PlannedFailover, site: &SiteName) -> Place {
+    if run.source_site.as_ref() == Some(site) {
+        Place::Source
+    } else if run.target_site == *site {
+        Place::Target
+    } else {
+        Place::Peer
+    }
+}
+
+impl WorldState {
+    /// The response that the mutant fabricates instead of sending the statement, if any.
+    pub(crate) fn pretended(&self, who: &str, statement: &Statement) -> Option<Answer> {
+        let mutant = self.mutant?;
+        if mutant == Mutant::OpenedUnprotected && matches!(statement, Statement::ProtectCommits(_)) {
+            return Some(Answer::Done);
+        }
+        let run = self.api.group().run()?;
+        let kind = statement.kind();
+        let pretends = match mutant {
+            Mutant::FenceNotSent => who == FENCER && kind == Kind::SetSuperReadOnly,
+            Mutant::LockIgnored if kind == Kind::TakeAuthority => {
+                return Some(Answer::Taken(AuthorityTaken { ended: None }));
+            }
+            Mutant::RestoreNotDone => {
+                let statements = matches!(kind, Kind::SetSuperReadOnly | Kind::ChangeSource | Kind::StartReplica);
+                who == PROMOTER && run.phase == Phase::RollingBack && statements
+            }
+            _ => false,
+        };
+        pretends.then_some(Answer::Done)
+    }
+
+    /// Applies the mutant's bug to a response.
+    pub(crate) fn misread(
+        &mut self,
+        who: &'static str,
+        site: &SiteName,
+        kind: Kind,
+        result: Result<Answer, DatabaseError>,
+    ) -> Result<Answer, DatabaseError> {
+        let Some(mutant) = self.mutant else { return result };
+        if let (Mutant::PreparedOverlooked, Ok(Answer::Examination(examined))) = (mutant, &result) {
+            let mut examined = examined.clone();
+            examined.prepared = Some(Vec::new());
+            return Ok(Answer::Examination(examined));
+        }
+        if let (Mutant::GtidModeNotLookedAt, Ok(Answer::Observation(seen))) = (mutant, &result) {
+            let gtid_mode = GtidMode::On;
+            return Ok(Answer::Observation(Box::new(ServerObservation {
+                gtid_mode,
+                ..(**seen).clone()
+            })));
+        }
+        if mutant.plot() != Plot::Planned {
+            return result.map(|answer| self.misread_in_emergency(mutant, who, site, answer));
+        }
+        let Some(run) = self.api.group().run().cloned() else {
+            return result;
+        };
+        match result {
+            Ok(Answer::Observation(mut observation)) => {
+                self.misread_observation(mutant, &run, who, site, &mut observation);
+                Ok(Answer::Observation(observation))
+            }
+            Ok(Answer::Executed(uuid, set)) => {
+                let set = self.misread_set(mutant, &run, who, site, set);
+                Ok(Answer::Executed(uuid, set))
+            }
+            Err(error) => self.misread_error(mutant, &run, who, site, kind, error),
+            other => other,
+        }
+    }
+
+    /// Whether an emergency failover is about to revoke the lease.
+    fn is_to_be_revoked(&self) -> bool {
+        let run = self.api.group().status.emergency.as_deref();
+        let held = self
+            .api
+            .lease
+            .as_ref()
+            .is_some_and(|lease| lease.state == LeaseState::Held);
+        held && run.is_some_and(|run| run.phase == EmergencyPhase::Revoking)
+    }
+
+    fn misread_in_emergency(&self, mutant: Mutant, who: &str, site: &SiteName, answer: Answer) -> Answer {
+        let Answer::Observation(mut seen) = answer else {
+            return answer;
+        };
+        let former = self.api.lease.as_ref().map(|lease| &lease.holder.site);
+        match mutant {
+            Mutant::SourceTakenForFenced if who == PROBER && former == Some(site) => read_only(&mut seen),
+            Mutant::ToldLossBelieved if who == PROBER && self.is_to_be_revoked() => read_only(&mut seen),
+            Mutant::OneFlagTakenForFence => seen.read_only |= seen.super_read_only,
+            Mutant::RestartedAckerHeard => {
+                for channel in &mut seen.channels {
+                    channel.source_heard_milliseconds.get_or_insert(0);
+                }
+            }
+            Mutant::ReceivedNotLookedAt if matches!(who, PROBER | PROMOTER) => {
+                for channel in &mut seen.channels {
+                    channel.retrieved_gtid_set.clear();
+                }
+            }
+            Mutant::RelayTakenForApplied if matches!(who, PROBER | LAG_WATCHER | PROMOTER) => {
+                let sets = seen.channels.iter().map(|channel| &channel.retrieved_gtid_set);
+                let all = sets.chain([&seen.gtid_executed]).filter_map(|set| set.parse().ok());
+                let all = all.fold(GtidSet::new(), |all, set: GtidSet| all.union(&set));
+                seen.gtid_executed = all.to_string();
+            }
+            _ => {}
+        }
+        Answer::Observation(seen)
+    }
+
+    fn misread_observation(
+        &mut self,
+        mutant: Mutant,
+        run: &PlannedFailover,
+        who: &'static str,
+        site: &SiteName,
+        seen: &mut ServerObservation,
+    ) {
+        let place = place(run, site);
+        let fenced = run.fence.as_ref();
+        match (mutant, place) {
+            (Mutant::GateBlindToSource, Place::Source) if who == PROMOTER && run.phase == Phase::Promoting => {
+                read_only(seen);
+                if let Some(fence) = fenced {
+                    seen.server_uuid = fence.source_server_uuid;
+                    seen.gtid_executed = fence.gtid_set.clone().unwrap_or_default();
+                }
+            }
+            (Mutant::GateBlindToPeers, Place::Peer) if who == PROMOTER => read_only(seen),
+            (Mutant::FenceNotSent, Place::Source) if matches!(who, FENCER | LAG_WATCHER | PROMOTER) => {
+                if self.witness.believes_fenced {
+                    read_only(seen);
+                }
+                self.witness.believes_fenced = run.phase == Phase::Fencing || self.witness.believes_fenced;
+            }
+            (Mutant::FenceErrorIgnored, Place::Source) if who == FENCER && self.witness.believes_fenced => {
+                read_only(seen);
+            }
+            (Mutant::StaleFencedSet, Place::Source) if who == FENCER => {
+                let now = std::mem::replace(&mut self.witness.last_set, seen.gtid_executed.clone());
+                if seen.super_read_only && !now.is_empty() {
+                    seen.gtid_executed = now;
+                }
+            }
+            (Mutant::WrongServerAccepted, Place::Source) => {
+                seen.server_uuid = fenced.map_or(seen.server_uuid, |fence| fence.source_server_uuid);
+            }
+            (Mutant::WrongServerAccepted, Place::Target) => {
+                let promoted = run.promotion.as_ref();
+                seen.server_uuid = promoted.map_or(seen.server_uuid, |promotion| promotion.target_server_uuid);
+            }
+            (Mutant::OpeningNotConfirmed, Place::Target) if who == PROMOTER && self.witness.believes_open => {
+                open(seen);
+            }
+            (Mutant::UnfenceNotConfirmed, Place::Source) if who == FENCER && self.witness.believes_open => open(seen),
+            (Mutant::RestoreNotDone, Place::Target) if run.phase == Phase::RollingBack => {
+                read_only(seen);
+                seen.channels = vec![running_channel()];
+            }
+            (Mutant::BlindToErrantTransactions | Mutant::BlindToMissingTransactions, _) => {
+                let set = std::mem::take(&mut seen.gtid_executed);
+                seen.gtid_executed = self.misread_set(mutant, run, who, site, set);
+            }
+            _ => {}
+        }
+    }
+
+    fn misread_set(&self, mutant: Mutant, run: &PlannedFailover, who: &str, site: &SiteName, set: String) -> String {
+        let believes = matches!(
+            mutant,
+            Mutant::BlindToErrantTransactions | Mutant::BlindToMissingTransactions
+        );
+        let at_target = matches!(place(run, site), Place::Target) && matches!(who, LAG_WATCHER | PROMOTER);
+        let fenced = run.fence.as_ref().and_then(|fence| fence.gtid_set.clone());
+        let Some(fenced) = fenced.filter(|_| believes && at_target && run.phase != Phase::RollingBack) else {
+            return set;
+        };
+        let (Ok(held), Ok(wanted)) = (
+            set.parse::<bloodraven_gtid::GtidSet>(),
+            fenced.parse::<bloodraven_gtid::GtidSet>(),
+        ) else {
+            return set;
+        };
+        let missing = mutant == Mutant::BlindToMissingTransactions;
+        if missing && !held.contains(&wanted) {
+            return fenced;
+        }
+        if missing {
+            return set;
+        }
+        held.subtract(&held.subtract(&wanted)).to_string()
+    }
+
+    fn misread_error(
+        &mut self,
+        mutant: Mutant,
+        run: &PlannedFailover,
+        who: &'static str,
+        site: &SiteName,
+        kind: Kind,
+        error: DatabaseError,
+    ) -> Result<Answer, DatabaseError> {
+        match mutant {
+            Mutant::FenceErrorIgnored if who == FENCER && kind == Kind::SetSuperReadOnly => {
+                self.witness.believes_fenced = true;
+                Ok(Answer::Done)
+            }
+            Mutant::OpeningNotConfirmed if who == PROMOTER && kind == Kind::OpenForWrites => {
+                self.witness.believes_open = true;
+                Ok(Answer::Done)
+            }
+            Mutant::UnfenceNotConfirmed if who == FENCER && kind == Kind::OpenForWrites => {
+                self.witness.believes_open = true;
+                Ok(Answer::Done)
+            }
+            Mutant::PossibleWriteDenied if who == PROMOTER && kind == Kind::OpenForWrites => {
+                Err(refused(site, kind, 1205, "it is not known what became of it"))
+            }
+            Mutant::SilenceIsConsent
+                if who == PROMOTER && kind == Kind::Observe && matches!(place(run, site), Place::Peer) =>
+            {
+                let server = self.servers.get(site);
+                let seen = server.map(|server| server.observation(self.now(), &[]));
+                match seen {
+                    Some(mut seen) => {
+                        read_only(&mut seen);
+                        Ok(Answer::Observation(Box::new(seen)))
+                    }
+                    None => Err(error),
+                }
+            }
+            _ => Err(error),
+        }
+    }
+
+    /// Whether the mutant treats the wait for the fenced GTID set as complete immediately.
+    pub(crate) fn believes_caught_up(&self) -> bool {
+        self.has_mutant(Mutant::BlindToMissingTransactions)
+    }
+
+    /// The error that the mutant reports when it abandons a statement without killing it.
+    pub(crate) fn abandoned(&self, site: &SiteName, kind: Kind) -> Option<DatabaseError> {
+        self.has_mutant(Mutant::TimedOutStatementAbandoned)
+            .then(|| DatabaseError::Killed {
+                site: site.clone(),
+                statement: kind.text().to_owned(),
+                timeout: STATEMENT_TIMEOUT,
+            })
+    }
+}
+
+const fn read_only(seen: &mut ServerObservation) {
+    seen.read_only = true;
+    seen.super_read_only = true;
+}
+
+const fn open(seen: &mut ServerObservation) {
+    seen.read_only = false;
+    seen.super_read_only = false;
+}
+
+fn running_channel() -> Channel {
+    Channel {
+        name: String::new(),
+        source_host: "anywhere.example.org".to_owned(),
+        source_port: 3306,
+        source_uuid: None,
+        io_running: true,
+        sql_running: true,
+        io_error: None,
+        sql_error: None,
+        delay_seconds: 0,
+        retrieved_gtid_set: String::new(),
+        source_heard_milliseconds: None,
+        seconds_behind_source: Some(0),
+    }
+}

@@ -1,0 +1,42 @@
+//! The publisher's production loops outside of runs, which reconcile labels, DNS and taints with the object.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bloodraven_controllers::publisher::Kind;
+use bloodraven_ports::{NodeTaints, PublicationError, TaintOutcome};
+use bloodraven_types::{Group, GroupKey, SiteName};
+use futures::FutureExt;
+
+use super::groups::{look_after, news};
+use super::role::ProcessContext;
+use crate::bus::Inbox;
+use crate::publication::SimPublication;
+
+/// The simulation has no nodes, so there is nothing to taint.
+impl NodeTaints for SimPublication {
+    async fn set_taints(&self, _: &Group, _: Option<&BTreeMap<SiteName, bool>>) -> TaintOutcome {
+        TaintOutcome::default()
+    }
+
+    async fn clear_taints(&self, _: &GroupKey) -> TaintOutcome {
+        TaintOutcome::default()
+    }
+
+    async fn tainting_groups(&self) -> Result<BTreeSet<GroupKey>, PublicationError> {
+        Ok(BTreeSet::new())
+    }
+}
+
+/// Runs the process until it exits.
+pub(super) async fn follow(role: ProcessContext, inbox: Inbox) {
+    let world = role.world;
+    look_after(
+        news(&world, inbox),
+        |_, _| true,
+        |feed| {
+            let follow = |kind| world.publisher().follow(kind, feed.subscribe()).boxed();
+            Kind::ALL.map(follow).into()
+        },
+    )
+    .await;
+}

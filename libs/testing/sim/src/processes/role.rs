@@ -1,0 +1,75 @@
+//! The names of the processes, and the context that each runs with.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use bloodraven_types::SiteName;
+
+use crate::random::Random;
+use crate::sites::{PEER, SOURCE, TARGET, known_site};
+use crate::world::World;
+
+/// The status writer's process.
+pub const STATUS_WRITER: &str = "status-writer";
+/// The process that watches for requests.
+pub const ADMISSION: &str = "admission";
+/// The process that fences, drains and unfences.
+pub const FENCER: &str = "fencer";
+/// The process that waits for the target.
+pub const LAG_WATCHER: &str = "lag-watcher";
+/// The process that promotes and restores the target.
+pub const PROMOTER: &str = "promoter";
+/// The process that monitors and repairs the sites.
+pub const TOPOLOGY_MANAGER: &str = "topology-manager";
+/// The topology manager's command executor: it probes for the claim and revokes the lease of a lost primary.
+pub const PROBER: &str = "prober";
+/// The process that publishes on command.
+pub const PUBLISHER: &str = "publisher";
+/// The publisher's level-triggered part.
+pub const LABELS: &str = "labels";
+/// The process that fails over the cache, and manages caches outside of runs.
+pub const DRAGONFLY_PROMOTER: &str = "dragonfly-promoter";
+
+/// The sidecar of a site.
+pub(crate) fn sidecar_of(site: &SiteName) -> &'static str {
+    match known_site(site) {
+        Some(SOURCE) => "sidecar-iad",
+        Some(TARGET) => "sidecar-pdx",
+        Some(PEER) => "sidecar-ord",
+        Some(_) | None => "sidecar-lax",
+    }
+}
+
+/// Options for running the processes.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// How long a process takes to start again.
+    pub restart: RangeInclusive<Duration>,
+    /// The pause between client writes; `None` disables clients.
+    pub client_pause: Option<RangeInclusive<Duration>>,
+    /// Whether clients keep writing at full rate while the record is unchanged.
+    pub restless: bool,
+    /// Whether the topology manager repoints replicas and repairs sites while no run holds the claim.
+    pub converges: bool,
+}
+
+/// The context of one process.
+#[derive(Clone)]
+pub(crate) struct ProcessContext {
+    pub(crate) world: World,
+    pub(crate) plan: Plan,
+    pub(crate) random: Random,
+    pub(crate) name: &'static str,
+}
+
+impl Default for Plan {
+    /// No client writes.
+    fn default() -> Self {
+        Self {
+            restart: Duration::from_millis(5)..=Duration::from_millis(1500),
+            client_pause: None,
+            restless: false,
+            converges: false,
+        }
+    }
+}

@@ -1,0 +1,369 @@
+//! A site's sidecar: the production loop with a simulated server and disk, and its mutants.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bloodraven_controllers::common::error_log::ErrorLog;
+use bloodraven_controllers::sidecar::{
+    Answering, Disk, Report, Reporter, Running, SidecarContext, SidecarLoop, WorkRunner, specs,
+};
+use bloodraven_failover::lease::sidecar::{Event, Notice, ServerProbeError, Work};
+use bloodraven_failover::lease::{Input, PeerAnswer, PromiseRecord};
+use bloodraven_ports::{Clock as _, LocalDatabase, LocalError, LocalLook, SemiSyncWaits};
+use bloodraven_types::lease::SidecarAnswer;
+use bloodraven_types::{LeaseEpoch, MonotonicTime, SiteName};
+use futures::FutureExt;
+use futures::stream::unfold;
+
+use super::role::ProcessContext;
+use crate::clock::SimClock;
+use crate::held_up::SIDECAR;
+use crate::mutant::Mutant;
+use crate::mysqld::{Statement, Variable};
+use crate::sidecars::{SidecarListener, SimSidecars};
+use crate::store::SimStore;
+use crate::world::{World, WorldState};
+
+/// Timeout of a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Retry interval within a probe, so that a server that resumes before the timeout still responds.
+const PROBE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// Timeout of a fence statement.
+const FENCE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Latency of a local statement and of a disk write.
+const STATEMENT_LATENCY: Duration = Duration::from_micros(300);
+const DISK_LATENCY: Duration = Duration::from_millis(2);
+
+/// The sidecar's local server. The guard lock is released when the sidecar's process exits.
+struct SimServer {
+    world: World,
+    site: SiteName,
+}
+
+/// The sidecar's disk.
+#[derive(Clone)]
+struct SimDisk {
+    world: World,
+    site: SiteName,
+}
+
+type SimSidecarContext = SidecarContext<SimServer, SimStore, SimSidecars, SimDisk, SimClock>;
+
+/// The production work runner, wrapped to inject mutants.
+struct MutantWorkRunner {
+    work: SimSidecarContext,
+    world: World,
+    site: SiteName,
+}
+
+/// Runs the site's sidecar until its process exits.
+pub(super) async fn run_sidecar(role: ProcessContext, site: SiteName) {
+    let world = role.world;
+    let queue = SidecarListener::open(world.clone(), site.clone());
+    let left = world.state().disks.get(&site).copied().unwrap_or_default();
+    let report = reporter(&world, &site);
+    let work = SidecarContext {
+        group: world.key(),
+        server: Arc::new(SimServer {
+            world: world.clone(),
+            site: site.clone(),
+        }),
+        leases: world.store(),
+        peers: world.sidecars(),
+        file: SimDisk {
+            world: world.clone(),
+            site: site.clone(),
+        },
+        shut_out_lock: Arc::default(),
+        clock: world.clock(),
+        report: Arc::clone(&report),
+        error_log: ErrorLog::default(),
+    };
+    let specs = specs((world.store(), world.clock()), world.key(), site.clone(), true);
+    let questions = unfold(queue, |queue| async { Some((queue.next().await, queue)) });
+    let clock = world.clock();
+    let works = MutantWorkRunner {
+        work,
+        world,
+        site: site.clone(),
+    };
+    SidecarLoop::new((works, clock), site, left, report, || None)
+        .live(questions, specs)
+        .await;
+}
+
+/// Builds a reporter that journals the sidecar's notices. The `SidecarUnfences` mutant also undoes the fence here.
+fn reporter(world: &World, site: &SiteName) -> Reporter {
+    let (world, site) = (world.clone(), site.clone());
+    Arc::new(move |report| {
+        let Report::Notice(notice) = report else { return };
+        let what = match notice {
+            Notice::FenceBegun(_) => "fencing started",
+            Notice::ShuttingOut => "disconnecting applications",
+            Notice::FenceProven => "fence verified",
+            Notice::Killing => "killing mysqld",
+            Notice::GuardFenced => "the guard fenced the server",
+            Notice::GuardOutdated => "the guard is outdated",
+            Notice::EpochWentBack { .. } => "the lease's epoch went back",
+        };
+        let mut state = world.state();
+        state.record_sidecar_action(&site, world.who(), what);
+        if *notice == Notice::FenceProven && state.has_mutant(Mutant::SidecarUnfences) {
+            state.open_as_sidecar(&site, world.who());
+        }
+    })
+}
+
+impl WorkRunner for MutantWorkRunner {
+    fn begin(&self, mut work: Work) -> Running {
+        let sent = MonotonicTime::new(self.world.clock().monotonic());
+        if let Work::Guard(seconds) = &mut work
+            && self.has_mutant(Mutant::GuardLentTooLong)
+        {
+            *seconds *= 3;
+        }
+        if matches!(work, Work::ShutOut) && self.has_mutant(Mutant::ClientsToldByFence) {
+            self.world.state().acknowledge_all_waiting(&self.site);
+        }
+        let (running, world, site) = (self.work.begin(work), self.world.clone(), self.site.clone());
+        async move {
+            running
+                .await
+                .map(|event| apply_mutant(&world.state(), &site, sent, event))
+        }
+        .boxed()
+    }
+
+    fn answer(&self, record: PromiseRecord, answering: Answering) -> Running {
+        if let SidecarAnswer::Promise(promise) = &answering.0 {
+            self.world.state().promised(&self.site, *promise);
+        }
+        self.work.answer(record, answering)
+    }
+}
+
+impl MutantWorkRunner {
+    fn has_mutant(&self, mutant: Mutant) -> bool {
+        self.world.state().has_mutant(mutant)
+    }
+}
+
+/// Applies the active mutant to an event that the sidecar observed.
+fn apply_mutant(state: &WorldState, site: &SiteName, sent: MonotonicTime, mut event: Event) -> Event {
+    if let Event::Lease(Input::Read(Some(lease))) = &event
+        && state.has_mutant(Mutant::ReadAsProof)
+    {
+        let lease = lease.clone();
+        return Event::Lease(Input::Written { sent, lease });
+    }
+    if let Event::Lease(Input::Promised { answers, .. }) = &mut event
+        && state.has_mutant(Mutant::SilentPeerPromises)
+    {
+        answers.values_mut().for_each(|answer| *answer = PeerAnswer::Promised);
+    }
+    if let Event::Looked(_, looked) = &mut event {
+        if *looked == Err(ServerProbeError::Silent) && state.has_mutant(Mutant::HungTakenForGone) {
+            *looked = Err(ServerProbeError::Gone);
+        }
+        if let Ok(look) = looked
+            && state.has_mutant(Mutant::FenceTakenForRead)
+        {
+            look.writable &= !state.witness.fence_sent.contains(site);
+        }
+    }
+    event
+}
+
+impl Disk for SimDisk {
+    async fn keep(&self, mut record: PromiseRecord) -> Result<(), String> {
+        self.world.time.sleep(DISK_LATENCY).await;
+        let mut state = self.world.state();
+        let consented = record.consented;
+        if state.has_mutant(Mutant::PromiseNotOnDisk) {
+            record.longest = None;
+        }
+        if state.has_mutant(Mutant::ConsentNotOnDisk) {
+            record.consented = LeaseEpoch::default();
+        }
+        let left = state.disks.entry(self.site.clone()).or_default();
+        left.promises.consented = left.promises.consented.max(record.consented);
+        left.promises.longest = left.promises.longest.max(record.longest);
+        state.consented(&self.site, consented);
+        Ok(())
+    }
+
+    async fn note_closed(&self, closed: bool) -> Result<(), String> {
+        let mut state = self.world.state();
+        state.disks.entry(self.site.clone()).or_default().shut_out = closed;
+        if !closed {
+            state.semi_sync_left.remove(&self.site);
+        }
+        Ok(())
+    }
+
+    fn test(&self) -> impl Future<Output = Result<(), String>> + Send {
+        std::future::ready(Ok(()))
+    }
+
+    async fn note_semi_sync(&self) -> Result<(), String> {
+        self.world.state().semi_sync_left.insert(self.site.clone());
+        Ok(())
+    }
+
+    fn semi_sync_was_on(&self) -> bool {
+        self.world.state().semi_sync_left.contains(&self.site)
+    }
+}
+
+impl SimServer {
+    /// Waits for the statement latency, then fails if the server does not respond.
+    async fn reach(&self) -> Result<(), LocalError> {
+        self.world.time.sleep(STATEMENT_LATENCY).await;
+        let looked = self.world.state().probe_locally(&self.site);
+        looked.map(drop).map_err(no_answer)
+    }
+
+    /// Changes the server with one statement.
+    async fn run(&self, what: &'static str, change: impl FnOnce(&mut crate::server::Server)) -> Result<(), LocalError> {
+        self.reach().await?;
+        let mut state = self.world.state();
+        state.by_sidecar(&self.site, self.world.who(), what, change);
+        Ok(())
+    }
+}
+
+fn no_answer(look: ServerProbeError) -> LocalError {
+    match look {
+        ServerProbeError::Gone => LocalError::Gone("the socket refuses connections".to_owned()),
+        ServerProbeError::Silent | ServerProbeError::Refused(_) => LocalError::Silent("no answer".to_owned()),
+    }
+}
+
+impl Drop for SimServer {
+    fn drop(&mut self) {
+        let now = self.world.time.now();
+        let mut state = self.world.state();
+        state.change(self.site.as_str(), |server| server.guarded_until = now);
+    }
+}
+
+impl LocalDatabase for SimServer {
+    async fn look(&self) -> Result<LocalLook, LocalError> {
+        self.world.time.sleep(STATEMENT_LATENCY).await;
+        let end = self.world.time.now() + PROBE_TIMEOUT;
+        let mut looked = self.world.state().probe_locally(&self.site);
+        while looked == Err(ServerProbeError::Silent) && self.world.time.now() < end {
+            self.world.time.sleep(PROBE_RETRY_INTERVAL).await;
+            looked = self.world.state().probe_locally(&self.site);
+        }
+        let look = looked.map_err(no_answer)?;
+        Ok(LocalLook {
+            server_uuid: look.server_uuid,
+            writable: look.writable,
+            offline_mode: look.offline_mode,
+            guard_watches: look.guard.watches,
+            guard_has_fenced: look.guard.has_fenced,
+        })
+    }
+
+    /// `super_read_only=ON` waits one second for a session that holds a lock, then fails.
+    async fn fence(&self) -> Result<(), LocalError> {
+        self.world.time.sleep(STATEMENT_LATENCY).await;
+        self.world.state().witness.fence_sent.insert(self.site.clone());
+        let end = self.world.time.now() + FENCE_TIMEOUT;
+        let looked = self.world.state().probe_locally(&self.site);
+        if let Err(look) = looked {
+            self.world.time.sleep_until(end).await;
+            return Err(no_answer(look));
+        }
+        {
+            let mut state = self.world.state();
+            state.by_sidecar(&self.site, self.world.who(), "super_read_only=ON", |_| {});
+            state.ask_locally(&self.site, SIDECAR, Statement::Set(Variable::SuperReadOnly, true));
+        }
+        while self.world.time.now() < end && self.world.state().local_answer(&self.site, SIDECAR).is_none() {
+            self.world.time.sleep(PROBE_RETRY_INTERVAL / 5).await;
+        }
+        Ok(())
+    }
+
+    async fn shut_out(&self) -> Result<Option<SemiSyncWaits>, LocalError> {
+        let mut waits = None;
+        self.run("offline_mode=ON", |server| {
+            server.go_offline();
+            waits = server.semi_sync(0).source.map(|source| SemiSyncWaits {
+                enabled: source.enabled,
+                waiting: source.waiting,
+            });
+        })
+        .await?;
+        Ok(waits)
+    }
+
+    async fn end_sessions(&self) -> Result<(), LocalError> {
+        self.run("killing sessions", |server| {
+            let offline = server.offline_mode;
+            server.go_offline();
+            server.offline_mode = offline;
+        })
+        .await
+    }
+
+    async fn let_commits_go(&self) -> Result<(), LocalError> {
+        self.run("releasing waiting commits", crate::server::Server::let_go)
+            .await
+    }
+
+    async fn let_in(&self, semi_sync: bool) -> Result<(), LocalError> {
+        let leaves_shut = self.world.state().has_mutant(Mutant::OfflineModeLeftOn);
+        self.run("offline_mode=OFF", |server| {
+            if semi_sync {
+                server.switch_semi_sync(true);
+            }
+            server.offline_mode &= leaves_shut;
+        })
+        .await
+    }
+
+    /// The guard lock is held until this session has been idle for `wait_timeout_seconds`.
+    async fn guard(&self, wait_timeout_seconds: u32) -> Result<bool, LocalError> {
+        if let Err(error) = self.reach().await {
+            self.world.time.sleep(PROBE_TIMEOUT).await;
+            return Err(error);
+        }
+        let mut state = self.world.state();
+        let until = state.now() + Duration::from_secs(wait_timeout_seconds.into());
+        state.change(self.site.as_str(), |server| server.guarded_until = until);
+        Ok(true)
+    }
+
+    async fn tell_guard(&self, left: Duration) -> Result<(), LocalError> {
+        self.reach().await?;
+        let mut state = self.world.state();
+        let until = state.now() + left;
+        state.change(self.site.as_str(), |server| server.told_until = until);
+        Ok(())
+    }
+
+    async fn let_guard_fence(&self) -> Result<(), LocalError> {
+        self.reach().await?;
+        self.world.state().change(self.site.as_str(), |server| {
+            server.guarded_until = Duration::ZERO;
+            server.told_until = Duration::ZERO;
+        });
+        Ok(())
+    }
+
+    /// Simulated servers have no wall clock, so there is nothing to restart.
+    async fn restart_events(&self) -> Result<(), LocalError> {
+        self.reach().await
+    }
+
+    async fn missing_privileges(&self) -> Result<Vec<&'static str>, LocalError> {
+        Ok(Vec::new())
+    }
+
+    fn kill(&self) {
+        self.world.state().kill_server(&self.site);
+    }
+}

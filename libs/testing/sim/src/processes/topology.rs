@@ -1,0 +1,111 @@
+//! The topology manager process, with its production loops.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bloodraven_controllers::common::watched_groups::GroupFeed;
+use bloodraven_controllers::topology_manager::can_keep_tasks;
+use bloodraven_controllers::topology_manager::group::{self, GroupContext, Presence, Task};
+use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
+use bloodraven_controllers::topology_manager::steps::Steps;
+use bloodraven_failover::health::detection::PrimarySight;
+use bloodraven_types::RunId;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use super::commands;
+use super::groups::{look_after, news};
+use super::role::ProcessContext;
+use crate::bus::Inbox;
+use crate::journal::Event;
+use crate::mutant::Mutant;
+use crate::world::World;
+
+/// A stub: the simulated bus responds to presence checks on behalf of running processes.
+struct PresenceAnswers;
+
+impl Presence for PresenceAnswers {
+    async fn answer(&mut self, _: bool) -> bool {
+        std::future::pending().await
+    }
+}
+
+/// Runs the process until it exits: the group's tasks, and the command executor, which checks commands against those
+/// tasks' probes and actions.
+pub(super) async fn serve(
+    (mut role, changes): (ProcessContext, Inbox),
+    (commanded, commands): (ProcessContext, Inbox),
+) {
+    let world = role.world.clone();
+    let shared = (Steps::default(), LatestProbes::default());
+    let believes = world.state().has_mutant(Mutant::ToldLossBelieved);
+    let latest_probes = if believes {
+        LatestProbes::default()
+    } else {
+        shared.1.clone()
+    };
+    let work = commanded.world.topology_manager((shared.0.clone(), latest_probes));
+    let owner = format!("topology-manager-{}", role.random.next());
+    let tasks = look_after(news(&world, changes), can_keep_tasks, |feed| {
+        begin(&mut role, &shared, &owner, feed)
+    });
+    futures::join!(tasks, commands::serve(commanded, commands, work));
+}
+
+fn begin(
+    role: &mut ProcessContext,
+    (steps, latest_probes): &(Steps, LatestProbes),
+    owner: &str,
+    feed: &mut GroupFeed,
+) -> Vec<BoxFuture<'static, ()>> {
+    let world = role.world.clone();
+    let random = Mutex::new(role.random.fork());
+    let ids = move || {
+        let mut random = random.lock().unwrap_or_else(PoisonError::into_inner);
+        RunId::new(Uuid::from_u64_pair(random.next(), random.next()))
+    };
+    let context = GroupContext {
+        ctx: world.step_context(),
+        bus: world.bus(),
+        sidecars: world.sidecars(),
+        latest_probes: latest_probes.clone(),
+        ids: Arc::new(ids),
+        owner: owner.to_owned(),
+        report: Arc::new(|_, _| {}),
+        cancel: Default::default(),
+    };
+    let (seen, told) = watch::channel(PrimarySight::Undecided);
+    let presence = async { Some(PresenceAnswers) }.boxed();
+    let generation = steps.generation(&feed.latest().key);
+    let begun = group::tasks(context, || feed.subscribe(), generation, (presence, seen));
+    let acts = |name: &str| {
+        ["follower", "repairs", "reclones", "events"]
+            .iter()
+            .any(|task| name.starts_with(task))
+    };
+    let wanted = |(name, _): &Task| role.plan.converges || !acts(name);
+    let tasks = begun.into_iter().filter(wanted).map(|(_, task)| task);
+    tasks.chain([note(world, told).boxed()]).collect()
+}
+
+/// Records each change in the topology manager's view of the primary.
+async fn note(world: World, mut primary_sight: watch::Receiver<PrimarySight>) {
+    while primary_sight.changed().await.is_ok() {
+        let name = match &*primary_sight.borrow_and_update() {
+            PrimarySight::Present(site) => format!("Present {site}"),
+            PrimarySight::Undecided => "Undecided".to_owned(),
+            PrimarySight::Alive { site, .. } => format!("Alive {site}"),
+            PrimarySight::Lost(lost) => format!("Lost {:?} {:?}", lost.cause, lost.lease),
+            PrimarySight::NoPrimary => "NoPrimary".to_owned(),
+            PrimarySight::TotalLoss => "TotalLoss".to_owned(),
+            PrimarySight::SplitBrain(_) => "SplitBrain".to_owned(),
+            PrimarySight::ForeignWritable(_) => "ForeignWritable".to_owned(),
+        };
+        let mut state = world.state();
+        if state.witness.sight.as_ref() != Some(&name) {
+            state.note(|| Event::Sighted(name.clone()));
+            state.witness.sight = Some(name);
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Replication of transactions and heartbeats along the channels.
+
+use std::time::Duration;
+
+use bloodraven_types::SiteName;
+
+use crate::replica::Replica;
+use crate::server::{Link, Server};
+use crate::world::WorldState;
+
+impl WorldState {
+    /// For each channel of a site, whether its source is reachable.
+    pub(crate) fn connected(&self, site: &SiteName) -> Vec<bool> {
+        let channels = self.servers.get(site).map_or(&[][..], |server| &server.channels);
+        let reached = channels
+            .iter()
+            .map(|channel| self.source_of(channel).is_some_and(|source| self.sends(source, site)));
+        reached.collect()
+    }
+
+    /// Records a heartbeat on each channel whose source is reachable.
+    pub(crate) fn hear(&mut self, site: &SiteName, connected: &[bool]) {
+        let now = self.now;
+        let channels = self.servers.get_mut(site).into_iter();
+        let channels = channels.flat_map(|server| &mut server.channels);
+        for (channel, _) in channels.zip(connected).filter(|(_, connected)| **connected) {
+            if channel.receives(now) {
+                channel.heard_at = Some(now);
+            }
+        }
+    }
+
+    /// Whether the source's commits reach the site. A server that is down receives nothing.
+    pub(crate) fn sends(&self, source: &Server, site: &SiteName) -> bool {
+        let is_down = self
+            .servers
+            .get(site)
+            .is_some_and(|server| server.link == Link::Refusing);
+        !is_down && source.answers() == Link::Up && self.sites_connected(&source.site, site)
+    }
+
+    /// Whether an applier holds a partial transaction because its source was lost while sending it. A source that was
+    /// fenced for a planned failover has sent everything.
+    pub(crate) fn waits_for_rest(&self, site: &SiteName) -> bool {
+        let planned = self.api.group().run().is_some_and(|run| run.phase.needs_claim());
+        if planned || !self.half_sent {
+            return false;
+        }
+        let lost = |channel: &Replica| {
+            channel.sql_started && self.source_of(channel).is_some_and(|source| !self.sends(source, site))
+        };
+        let server = self.servers.get(site);
+        server.is_some_and(|server| server.channels.iter().any(lost))
+    }
+
+    fn source_of(&self, channel: &Replica) -> Option<&Server> {
+        self.servers.values().find(|server| server.address == channel.source)
+    }
+
+    /// Replicates all due transactions along the running channels, including chains of servers.
+    pub(crate) fn replicate(&mut self) {
+        let sites: Vec<SiteName> = self
+            .servers
+            .values()
+            .filter(|server| !server.channels.is_empty())
+            .map(|server| server.site.clone())
+            .collect();
+        loop {
+            let mut moved = false;
+            for site in &sites {
+                moved |= self.replicate_to(site);
+            }
+            if !moved {
+                break;
+            }
+        }
+        self.next_arrival = self.upcoming();
+    }
+
+    /// The next time a transaction arrives or is applied, or a thread starts, if nothing else changes.
+    fn upcoming(&self) -> Duration {
+        let channels = self.servers.values().flat_map(|server| &server.channels);
+        let moments = channels.flat_map(|channel| {
+            let received = self
+                .source_of(channel)
+                .and_then(|source| source.commits.get(channel.position))
+                .map(|next| (next.at + channel.transit).max(channel.connected_at));
+            let applied = channel.relay.front().map(|next| next.at + channel.lag + channel.delay);
+            // An overdue transaction is blocked until the world changes, and any change recomputes this time.
+            let moments = [received, applied].into_iter().flatten();
+            moments.map(|at| at.max(channel.up_at)).filter(|at| *at > self.now)
+        });
+        moments.min().unwrap_or(Duration::MAX)
+    }
+
+    /// Receives, then applies, the transactions that are due. Returns whether there were any.
+    fn replicate_to(&mut self, site: &SiteName) -> bool {
+        let received = self.receive_at(site);
+        self.apply_at(site) || received
+    }
+
+    fn receive_at(&mut self, site: &SiteName) -> bool {
+        let now = self.now;
+        let Some(server) = self.servers.get(site) else {
+            return false;
+        };
+        let mut news = Vec::new();
+        for (index, channel) in server.channels.iter().enumerate() {
+            let source = self.source_of(channel).filter(|source| self.sends(source, site));
+            let Some(source) = source.filter(|_| channel.receives(now)) else {
+                continue;
+            };
+            let due = source.commits.iter().skip(channel.position);
+            let due: Vec<_> = due.take_while(|commit| commit.at + channel.transit <= now).collect();
+            let position = channel.position + due.len();
+            let fresh: Vec<_> = due
+                .into_iter()
+                .filter(|one| !server.has(one.transaction))
+                .copied()
+                .collect();
+            news.push((index, position, source.uuid, fresh));
+        }
+        let Some(server) = self.servers.get_mut(site) else {
+            return false;
+        };
+        let mut moved = false;
+        for (index, position, source_uuid, fresh) in news {
+            let Some(channel) = server.channels.get_mut(index) else {
+                continue;
+            };
+            channel.position = position;
+            channel.source_uuid = Some(source_uuid);
+            moved |= !fresh.is_empty();
+            for one in fresh {
+                let (origin, number) = (one.transaction.origin.as_uuid(), one.transaction.number);
+                if one.transaction.has_gtid {
+                    // Transaction numbers start at 1, so the interval is valid.
+                    let _ = channel.received.insert_interval(origin, None, number, number);
+                }
+                channel.relay.push_back(one);
+            }
+        }
+        moved
+    }
+
+    fn apply_at(&mut self, site: &SiteName) -> bool {
+        let now = self.now;
+        let Some(server) = self.servers.get_mut(site) else {
+            return false;
+        };
+        if server.applier_blocker().is_some() {
+            return false;
+        }
+        let mut due = Vec::new();
+        for channel in server.channels.iter_mut().filter(|channel| channel.applies(now)) {
+            while let Some(next) = channel
+                .relay
+                .front()
+                .filter(|next| next.at + channel.lag + channel.delay <= now)
+            {
+                due.push(next.transaction);
+                channel.relay.pop_front();
+            }
+        }
+        let mut moved = false;
+        for transaction in due {
+            if !server.has(transaction) {
+                server.apply(transaction, now);
+                moved = true;
+            }
+        }
+        moved
+    }
+}

@@ -1,0 +1,74 @@
+//! The source and replica sides of a server's semi-synchronous replication.
+
+use bloodraven_ports::{BlockerKind, SemiSync, SemiSyncReplica, SemiSyncSource};
+
+use crate::server::Server;
+use crate::statement::Refusal;
+
+impl Server {
+    /// Both sides of semi-sync. `clients` are the replicas that acknowledge now.
+    pub(crate) fn semi_sync(&self, clients: u64) -> SemiSync {
+        SemiSync {
+            source: self.examination.semi_sync.map(|source| SemiSyncSource {
+                clients,
+                waiting: self.waiting.len() as u64,
+                ..source
+            }),
+            replica: self.semi_sync_replica.map(|enabled| SemiSyncReplica {
+                enabled,
+                active: self
+                    .channels
+                    .iter()
+                    .any(|channel| channel.acknowledges && channel.io_started),
+            }),
+        }
+    }
+
+    /// Like `semi_sync`, but the replica side is inactive unless the source requests acknowledgements.
+    pub(crate) fn semi_sync_if(&self, is_asked: bool, clients: u64) -> SemiSync {
+        let mut seen = self.semi_sync(clients);
+        if let Some(replica) = &mut seen.replica {
+            replica.active &= is_asked;
+        }
+        seen
+    }
+
+    /// Makes commits wait for `wait_count` acknowledgements. Requires the plugin.
+    pub(crate) const fn protect_commits(&mut self, wait_count: u32) -> Result<(), Refusal> {
+        let Some(source) = &mut self.examination.semi_sync else {
+            return Err((1193, "unknown system variable"));
+        };
+        source.enabled = true;
+        source.active = true;
+        source.lossless = true;
+        source.wait_for = wait_count as u64;
+        Ok(())
+    }
+
+    /// The number of acknowledgements that a commit waits for; `None` if commits do not wait.
+    pub(crate) fn waits_for(&self) -> Option<u64> {
+        let source = self
+            .examination
+            .semi_sync
+            .filter(|source| source.enabled && source.lossless)?;
+        Some(source.wait_for)
+    }
+
+    /// Releases the waiting commits after their clients were disconnected, so that none is acknowledged to a client.
+    pub(crate) fn let_go(&mut self) {
+        self.waiting.clear();
+        self.hold_commits();
+        self.switch_semi_sync(false);
+    }
+
+    /// Enables or disables semi-sync. Disabling it is the only way to abort the waits for an acknowledgement.
+    pub(crate) fn switch_semi_sync(&mut self, enabled: bool) {
+        if let Some(semi_sync) = &mut self.examination.semi_sync {
+            semi_sync.enabled = enabled;
+            semi_sync.active = enabled;
+        }
+        if !enabled {
+            self.blockers.retain(|one| one.kind != BlockerKind::SemiSyncAck);
+        }
+    }
+}

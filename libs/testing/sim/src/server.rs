@@ -1,0 +1,502 @@
+//! One database server: its flags, its transactions, its channel, its sessions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Deref, DerefMut};
+use std::time::Duration;
+
+use bloodraven_gtid::GtidSet;
+use bloodraven_ports::{ApplicationSession, BlockerKind, BlockingSession, ServerExamination, ServerObservation};
+use bloodraven_types::inspection::ServerSettings;
+use bloodraven_types::observation::{EventStatus, GtidMode, ScheduledEvent};
+use bloodraven_types::reclone::GIVEN_UP;
+use bloodraven_types::{ServerUuid, SiteName};
+
+use crate::mysqld::{Mysqld, Variable, Variables};
+use crate::statement::Refusal;
+use crate::transaction::Committed;
+
+pub use crate::replica::Replica;
+pub use crate::transaction::Transaction;
+
+/// The startup configuration of every server: read-only.
+const AS_CONFIGURED: Variables = Variables {
+    read_only: true,
+    super_read_only: true,
+    offline_mode: false,
+    event_scheduler: true,
+};
+
+/// A server's reachability from the controllers and its replicas.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Link {
+    /// The server responds.
+    #[default]
+    Up,
+    /// Nothing is listening: new connections are refused immediately, and existing ones break.
+    Refusing,
+    /// Requests time out.
+    Silent,
+}
+
+/// A session of an application.
+#[derive(Clone, Debug)]
+pub struct Application {
+    /// The session's process list entry.
+    pub session: ApplicationSession,
+    /// Whether the controllers may kill the session.
+    pub killable: bool,
+    /// Whether it holds table locks that the replication applier waits for, as `mysqldump` does.
+    pub blocks_applier: bool,
+}
+
+impl Application {
+    /// A session of the usual application.
+    pub(crate) fn new(id: u64, killable: bool) -> Self {
+        let session = ApplicationSession {
+            id,
+            user: "orders".to_owned(),
+            host: "198.51.100.7".to_owned(),
+            seconds: 1,
+        };
+        Self {
+            session,
+            killable,
+            blocks_applier: false,
+        }
+    }
+}
+
+/// A session of a controller, as the server knows it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ServerSession {
+    /// The client is gone.
+    pub(crate) orphaned: bool,
+    /// The server has not noticed the disconnect, so the session stays until it is killed.
+    pub(crate) lingers: bool,
+    /// The number of statements in flight or running.
+    pub(crate) pending: u32,
+}
+
+/// A database server.
+#[derive(Clone, Debug)]
+pub struct Server {
+    /// The server's site.
+    pub site: SiteName,
+    /// The host and port.
+    pub address: (String, u16),
+    /// The `server_uuid`.
+    pub uuid: ServerUuid,
+    /// The sessions, locks and variables.
+    pub mysqld: Mysqld,
+    /// Whether the server has application tables.
+    pub has_tables: bool,
+    /// If set, the text that the server reports instead of its real `gtid_executed`.
+    pub told_set: Option<String>,
+    /// The replication channels.
+    pub channels: Vec<Replica>,
+    /// Sessions of applications.
+    pub applications: Vec<Application>,
+    /// The sessions that would block a fence.
+    pub blockers: Vec<BlockingSession>,
+    /// The `gtid_mode`.
+    pub gtid_mode: GtidMode,
+    /// The pre-check results other than blockers, including the source side of semi-sync.
+    pub examination: ServerExamination,
+    /// The settings reported to the fitness assessment.
+    pub settings: ServerSettings,
+    /// The replica's side of semi-sync; absent without its plugin.
+    pub semi_sync_replica: Option<bool>,
+    /// The server's reachability.
+    pub link: Link,
+    /// Whether the process is frozen and responds to neither controllers nor clients.
+    pub frozen: bool,
+    /// When the server last restarted, if it did during the simulation.
+    pub(crate) restarted_at: Option<Duration>,
+    /// When the sidecar's session loses the guard lock, unless it is active before then.
+    pub(crate) guarded_until: Duration,
+    /// The deadline, set by the sidecar, before which the guard does not fence even if the guard lock is free.
+    pub(crate) told_until: Duration,
+    /// The session of an application's XA transaction.
+    pub(crate) xa_session: Option<u64>,
+    /// The value of `offline_mode` to restore after the guard's fence.
+    pub(crate) offline_before_guard: Option<bool>,
+    /// Whether the session that holds the role lock can be killed.
+    pub authority_can_be_ended: bool,
+    /// Commits that are waiting for semi-sync acknowledgements.
+    pub(crate) waiting: Vec<Committed>,
+    /// The executed GTID set. Unlike `commits`, it includes transactions from before the simulation.
+    pub(crate) executed: GtidSet,
+    /// Executed transactions that have no GTID.
+    pub(crate) without_gtid: BTreeSet<Transaction>,
+    /// The part of `executed` that its binary log shows to change no data.
+    pub(crate) without_data: GtidSet,
+    pub(crate) commits: Vec<Committed>,
+    pub(crate) sessions: BTreeMap<u64, ServerSession>,
+    pub(crate) authority: Option<u64>,
+    /// The session that is cloning data onto this server.
+    pub(crate) clone_session: Option<u64>,
+    next_number: u64,
+}
+
+impl Server {
+    /// A writable server without sessions, transactions or channels.
+    pub fn new(site: SiteName, address: (String, u16), uuid: ServerUuid) -> Self {
+        Self {
+            site,
+            address,
+            uuid,
+            mysqld: Mysqld::new(Variables::default()),
+            has_tables: true,
+            told_set: None,
+            channels: Vec::new(),
+            applications: Vec::new(),
+            blockers: Vec::new(),
+            gtid_mode: GtidMode::On,
+            examination: clean_examination(),
+            semi_sync_replica: None,
+            link: Link::Up,
+            frozen: false,
+            restarted_at: None,
+            guarded_until: Duration::ZERO,
+            told_until: Duration::ZERO,
+            xa_session: None,
+            offline_before_guard: None,
+            authority_can_be_ended: true,
+            waiting: Vec::new(),
+            executed: GtidSet::new(),
+            without_gtid: BTreeSet::new(),
+            without_data: GtidSet::new(),
+            commits: Vec::new(),
+            sessions: BTreeMap::new(),
+            authority: None,
+            clone_session: None,
+            next_number: 1,
+            settings: ServerSettings::default(),
+        }
+    }
+
+    /// Sets both flags, as `super_read_only` does.
+    pub fn fence(&mut self) {
+        self.read_only = true;
+        self.super_read_only = true;
+    }
+
+    /// Clears both flags.
+    pub fn open(&mut self) {
+        self.read_only = false;
+        self.super_read_only = false;
+    }
+
+    /// The executed GTID set.
+    pub const fn executed(&self) -> &GtidSet {
+        &self.executed
+    }
+
+    /// Whether the server has executed the transaction.
+    pub fn has(&self, transaction: Transaction) -> bool {
+        if !transaction.has_gtid {
+            return self.without_gtid.contains(&transaction);
+        }
+        self.executed
+            .contains_gtid(transaction.origin.as_uuid(), None, transaction.number)
+    }
+
+    /// Whether applications can write.
+    pub const fn serves_writes(&self) -> bool {
+        let variables = &self.mysqld.variables;
+        !variables.read_only && !variables.super_read_only && !variables.offline_mode && !self.frozen
+    }
+
+    /// Whether a client can write. With a write lease, only applications count, because a fence starts by disconnecting
+    /// them.
+    pub(crate) const fn may_be_written(&self, leased: bool) -> bool {
+        if leased {
+            self.serves_writes()
+        } else {
+            !self.mysqld.variables.super_read_only && !self.is_shut_for_clone()
+        }
+    }
+
+    /// Whether the server accepts nothing but a clone.
+    pub(crate) const fn is_shut_for_clone(&self) -> bool {
+        let variables = &self.mysqld.variables;
+        self.clone_session.is_some() && variables.read_only && variables.offline_mode
+    }
+
+    /// Prepares the server to receive a clone, and marks its current data as abandoned.
+    pub(crate) fn shut_for_clone(&mut self, session: u64, at: Duration) -> Result<(), Refusal> {
+        if self.clone_session.is_some_and(|other| other != session) {
+            return Err((0, "another session replaces the server's data"));
+        }
+        self.clone_session = Some(session);
+        self.channels.iter_mut().for_each(Replica::stop);
+        self.read_only = true;
+        self.shut_out();
+        self.super_read_only = false;
+        let given_up = Transaction {
+            origin: GIVEN_UP,
+            number: 1,
+            has_gtid: true,
+        };
+        self.apply(given_up, at);
+        self.mysqld.roll_back_prepared();
+        Ok(())
+    }
+
+    /// Copies the donor's data and channels, then restarts. The server keeps its own UUID.
+    pub(crate) fn become_copy_of(&mut self, donor: &Self, at: Duration) {
+        self.executed = donor.executed.clone();
+        self.without_gtid.clone_from(&donor.without_gtid);
+        self.commits.clone_from(&donor.commits);
+        self.channels.clone_from(&donor.channels);
+        let own = self.executed.only_from(self.uuid.as_uuid()).count();
+        self.next_number = u64::try_from(own).unwrap_or(u64::MAX).saturating_add(1);
+        self.restart(at);
+    }
+
+    /// The reachability that a connecting client observes.
+    pub const fn answers(&self) -> Link {
+        if self.frozen { Link::Silent } else { self.link }
+    }
+
+    /// Sets `offline_mode=ON` and releases the commits that wait for acknowledgements.
+    pub(crate) fn shut_out(&mut self) {
+        self.go_offline();
+        self.let_go();
+    }
+
+    /// Sets `offline_mode=ON`, which kills non-administrator sessions and releases their locks. Commits that wait for
+    /// acknowledgements keep waiting.
+    pub(crate) fn go_offline(&mut self) {
+        self.mysqld.set_at_once(Variable::OfflineMode, true);
+        self.applications.clear();
+        let mysqld = &self.mysqld;
+        self.blockers.retain(|one| mysqld.is_connected(one.id));
+    }
+
+    /// The transactions received but not yet applied.
+    pub(crate) fn unapplied(&self) -> impl Iterator<Item = Transaction> {
+        let relayed = self.channels.iter().flat_map(|channel| &channel.relay);
+        relayed.map(|one| one.transaction).filter(|one| !self.has(*one))
+    }
+
+    /// Commits a local transaction, ignoring the read-only flags.
+    pub fn commit(&mut self, at: Duration) -> Transaction {
+        let has_gtid = matches!(self.gtid_mode, GtidMode::On | GtidMode::OnPermissive);
+        let transaction = Transaction {
+            origin: self.uuid,
+            number: if has_gtid {
+                self.next_number
+            } else {
+                self.without_gtid.len() as u64 + 1
+            },
+            has_gtid,
+        };
+        self.apply(transaction, at);
+        transaction
+    }
+
+    /// Applies a replicated or local transaction.
+    pub fn apply(&mut self, transaction: Transaction, at: Duration) {
+        let number = transaction.number;
+        if !transaction.has_gtid {
+            self.without_gtid.insert(transaction);
+            self.commits.push(Committed { transaction, at });
+            return;
+        }
+        // Transaction numbers start at 1, so the interval is valid.
+        if self
+            .executed
+            .insert_interval(transaction.origin.as_uuid(), None, number, number)
+            .is_ok()
+        {
+            self.commits.push(Committed { transaction, at });
+        }
+        if transaction.origin == self.uuid {
+            self.next_number = self.next_number.max(number + 1);
+        }
+    }
+
+    /// Adds transactions from before the simulation started.
+    pub fn preload(&mut self, origin: ServerUuid, up_to: u64) {
+        // Callers never pass an `up_to` below 1, so the interval is valid.
+        let _ = self.executed.insert_interval(origin.as_uuid(), None, 1, up_to);
+        if origin == self.uuid {
+            self.next_number = self.next_number.max(up_to + 1);
+        }
+    }
+
+    /// Replaces the server with another at the same address, such as a clone or a restored backup. Its sessions are
+    /// lost.
+    pub fn replace(&mut self, uuid: ServerUuid) {
+        self.uuid = uuid;
+        self.next_number = 1;
+        self.disconnect();
+    }
+
+    /// Restarts the server: read-only, with its channels started and no sessions.
+    pub fn restart(&mut self, at: Duration) {
+        self.restarted_at = Some(at);
+        self.frozen = false;
+        self.disconnect();
+        self.mysqld.restart(AS_CONFIGURED);
+        self.offline_before_guard = None;
+        // Runtime settings are lost, so both sides of semi-sync are off.
+        self.let_go();
+        self.semi_sync_replica = self.semi_sync_replica.map(|_| false);
+        for channel in &mut self.channels {
+            channel.io_started = true;
+            channel.sql_started = true;
+            channel.acknowledges = false;
+            channel.up_at = at;
+            channel.lose_relay_log();
+        }
+    }
+
+    /// Kills every controller session.
+    pub fn disconnect(&mut self) {
+        for id in std::mem::take(&mut self.sessions).into_keys() {
+            self.mysqld.kill_session(id);
+        }
+        self.authority = None;
+        self.clone_session = None;
+        self.guarded_until = Duration::ZERO;
+        self.told_until = Duration::ZERO;
+    }
+
+    /// Kills one session and releases its locks.
+    pub(crate) fn end_session(&mut self, id: u64) {
+        self.sessions.remove(&id);
+        self.mysqld.kill_session(id);
+        if self.authority == Some(id) {
+            self.authority = None;
+        }
+        if self.clone_session == Some(id) {
+            self.clone_session = None;
+        }
+    }
+
+    /// The pre-check results. `clients` is the number of replicas that currently acknowledge.
+    pub(crate) fn examined(&self, clients: u64, now: Duration) -> ServerExamination {
+        let prepared = self.mysqld.prepared().map(|xid| format!("'{xid}'"));
+        let told = self.examination.prepared.clone();
+        // Locks and schema changes are reported immediately, other work after one second.
+        let is_shown = |one: &&BlockingSession| match one.kind {
+            BlockerKind::TableLock | BlockerKind::SchemaChange | BlockerKind::BackupLock => true,
+            BlockerKind::Statement | BlockerKind::SemiSyncAck => one.seconds >= 1,
+        };
+        ServerExamination {
+            blockers: self.blockers.iter().filter(is_shown).cloned().collect(),
+            prepared: told.map(|told| told.into_iter().chain(prepared).collect()),
+            semi_sync: self.semi_sync(clients).source,
+            uptime_seconds: self.restarted_at.map_or(self.examination.uptime_seconds, |started| {
+                now.saturating_sub(started).as_secs()
+            }),
+            ..self.examination.clone()
+        }
+    }
+
+    /// Whether the server has received the transaction.
+    pub(crate) fn knows(&self, transaction: Transaction) -> bool {
+        let (origin, number) = (transaction.origin.as_uuid(), transaction.number);
+        let mut channels = self.channels.iter();
+        self.has(transaction) || channels.any(|channel| channel.received.contains_gtid(origin, None, number))
+    }
+
+    pub(crate) fn application_sessions(&self) -> Vec<ApplicationSession> {
+        self.applications.iter().map(|one| one.session.clone()).collect()
+    }
+
+    /// The sessions that have blocked a fence for at least `longer_than`.
+    pub(crate) fn blockers_of(&self, longer_than: Duration) -> Vec<BlockingSession> {
+        let blockers = self.blockers.iter().cloned();
+        blockers.filter(|one| one.seconds >= longer_than.as_secs()).collect()
+    }
+
+    pub(crate) fn enable_event(&mut self, event: &ScheduledEvent) {
+        let events = self.examination.events.iter_mut();
+        for own in events.filter(|own| own.full_name() == event.full_name()) {
+            own.status = EventStatus::Enabled;
+        }
+    }
+
+    /// Kills any client's session.
+    pub(crate) fn kill(&mut self, id: u64) -> Result<(), Refusal> {
+        if self
+            .applications
+            .iter()
+            .any(|one| one.session.id == id && !one.killable)
+        {
+            return Err((1095, "the session belongs to an account with more rights"));
+        }
+        self.end_application(id);
+        self.end_session(id);
+        Ok(())
+    }
+
+    /// Kills an application's session. A commit that waits for an acknowledgement keeps waiting.
+    pub(crate) fn end_application(&mut self, id: u64) {
+        self.applications.retain(|one| one.session.id != id);
+        self.blockers
+            .retain(|one| one.id != id || one.kind == BlockerKind::SemiSyncAck);
+        self.mysqld.kill_session(id);
+    }
+
+    /// The result of a full probe. `connected` says for each channel whether its source is reachable.
+    pub(crate) fn observation(&self, now: Duration, connected: &[bool]) -> ServerObservation {
+        let channels = self
+            .channels
+            .iter()
+            .zip(connected)
+            .map(|(channel, connected)| channel.shown(now, *connected))
+            .collect();
+        let shown = self.mysqld.shown();
+        ServerObservation {
+            server_uuid: self.uuid,
+            read_only: shown.read_only,
+            super_read_only: shown.super_read_only,
+            offline_mode: shown.offline_mode,
+            clone_session: self.clone_session,
+            gtid_mode: self.gtid_mode,
+            gtid_executed: self.reported_gtid_set(),
+            channels,
+        }
+    }
+
+    pub(crate) fn reported_gtid_set(&self) -> String {
+        self.told_set.clone().unwrap_or_else(|| self.executed.to_string())
+    }
+}
+
+/// Exposes the effective variables as fields, such as `server.super_read_only`. A query may read different values.
+impl Deref for Server {
+    type Target = Variables;
+
+    fn deref(&self) -> &Variables {
+        &self.mysqld.variables
+    }
+}
+
+impl DerefMut for Server {
+    fn deref_mut(&mut self) -> &mut Variables {
+        &mut self.mysqld.variables
+    }
+}
+
+/// Pre-check results without any problems.
+fn clean_examination() -> ServerExamination {
+    ServerExamination {
+        blockers: Vec::new(),
+        sees_locks: true,
+        transactions: Vec::new(),
+        prepared: Some(Vec::new()),
+        semi_sync: None,
+        gtid_purged: String::new(),
+        log_bin: true,
+        log_replica_updates: true,
+        event_scheduler: true,
+        events: Vec::new(),
+        grants: vec!["GRANT ALL PRIVILEGES ON *.* TO `bloodraven`@`%`".to_owned()],
+        uptime_seconds: 86_400,
+    }
+}

@@ -1,0 +1,13 @@
+//! The request queue of a sidecar.
+
+use std::collections::VecDeque;
+use std::task::Waker;
+
+use bloodraven_controllers::sidecar::Question;
+
+/// The pending requests of one sidecar. The queue exists only while the sidecar's process runs.
+#[derive(Default)]
+pub(crate) struct SidecarQueue {
+    pub(crate) questions: VecDeque<Question>,
+    pub(crate) waker: Option<Waker>,
+}

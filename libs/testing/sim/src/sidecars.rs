@@ -1,0 +1,181 @@
+//! The client side of the simulated sidecars. A request or its response may be delayed or lost.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+use bloodraven_controllers::sidecar::Question;
+use bloodraven_ports::{SidecarError, Sidecars};
+use bloodraven_types::group::SiteSpec;
+use bloodraven_types::lease::{Consented, Promise, SidecarAnswer, SidecarRequest, SidecarStatus};
+use bloodraven_types::{GroupKey, LeaseDuration, LeaseEpoch, SiteName};
+use futures::channel::oneshot;
+use futures::future::{Either, select};
+
+use crate::mutant::Mutant;
+use crate::network::Node;
+use crate::processes::role::{PROBER, sidecar_of};
+use crate::sidecar_queue::SidecarQueue;
+use crate::world::World;
+
+/// Timeout of a request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// One-way network latency of a request.
+const NETWORK_LATENCY: std::ops::RangeInclusive<Duration> = Duration::from_micros(200)..=Duration::from_micros(2_000);
+
+/// Receives a sidecar's requests. Dropping the listener makes the sidecar unreachable.
+pub(crate) struct SidecarListener {
+    world: World,
+    site: SiteName,
+}
+
+/// The sidecars of a world.
+#[derive(Clone)]
+pub struct SimSidecars(World);
+
+impl SidecarListener {
+    pub(crate) fn open(world: World, site: SiteName) -> Self {
+        world
+            .state()
+            .sidecar_queues
+            .insert(site.clone(), SidecarQueue::default());
+        Self { world, site }
+    }
+
+    /// Waits for the next request.
+    pub(crate) async fn next(&self) -> Question {
+        poll_fn(|context| {
+            let mut state = self.world.state();
+            let Some(queue) = state.sidecar_queues.get_mut(&self.site) else {
+                return Poll::Pending;
+            };
+            match queue.questions.pop_front() {
+                Some(question) => Poll::Ready(question),
+                None => {
+                    queue.waker = Some(context.waker().clone());
+                    Poll::Pending
+                }
+            }
+        })
+        .await
+    }
+}
+
+impl Drop for SidecarListener {
+    fn drop(&mut self) {
+        self.world.state().sidecar_queues.remove(&self.site);
+    }
+}
+
+impl World {
+    /// The sidecars of this world.
+    pub fn sidecars(&self) -> SimSidecars {
+        SimSidecars(self.clone())
+    }
+}
+
+impl SimSidecars {
+    async fn ask(&self, site: &SiteName, request: SidecarRequest) -> Result<SidecarAnswer, SidecarError> {
+        let asked = self.question(site, request);
+        let time = self.0.time.sleep(REQUEST_TIMEOUT);
+        match select(pin!(asked), pin!(time)).await {
+            Either::Left((Some(answer), _)) => Ok(answer),
+            Either::Left((None, time)) => {
+                time.await;
+                Err(self.silent(site))
+            }
+            Either::Right(((), _)) => Err(self.silent(site)),
+        }
+    }
+
+    /// Sends a request and returns the response, or `None` if either is lost.
+    async fn question(&self, site: &SiteName, request: SidecarRequest) -> Option<SidecarAnswer> {
+        let (here, there) = (Node::Process(self.0.who()), Node::Process(sidecar_of(site)));
+        let travel = self.0.state().random().duration(&NETWORK_LATENCY);
+        self.0.time.sleep(travel).await;
+        let answered = {
+            let mut state = self.0.state();
+            let certified = state
+                .uncertified
+                .get(sidecar_of(site))
+                .is_none_or(|until| *until <= state.now());
+            if !certified || !state.network.passes(&here, &there) {
+                return None;
+            }
+            let (sender, answered) = oneshot::channel();
+            let queue = state.sidecar_queues.get_mut(site)?;
+            queue.questions.push_back((request, sender));
+            queue.waker.take().into_iter().for_each(Waker::wake);
+            answered
+        };
+        let mut answer = answered.await.ok()?;
+        if let SidecarAnswer::Consented(consented) = &mut answer
+            && self.0.state().has_mutant(Mutant::ConsentWithoutRest)
+        {
+            consented.promise_runs_for = Duration::ZERO;
+        }
+        self.0.time.sleep(travel).await;
+        self.0.state().network.passes(&there, &here).then_some(answer)
+    }
+
+    fn silent(&self, site: &SiteName) -> SidecarError {
+        SidecarError::NoAnswer {
+            site: site.clone(),
+            detail: "no answer in time".to_owned(),
+        }
+    }
+}
+
+fn refused(site: &SiteSpec, answer: &SidecarAnswer) -> SidecarError {
+    let detail = match answer {
+        SidecarAnswer::Refused(detail) => detail.clone(),
+        SidecarAnswer::Promise(_) | SidecarAnswer::Consented(_) | SidecarAnswer::Status(_) => {
+            "an answer of another form".to_owned()
+        }
+    };
+    SidecarError::Refused {
+        site: site.name.clone(),
+        detail,
+    }
+}
+
+impl Sidecars for SimSidecars {
+    async fn promise(
+        &self,
+        _: &GroupKey,
+        site: &SiteSpec,
+        epoch: LeaseEpoch,
+        duration: LeaseDuration,
+    ) -> Result<Promise, SidecarError> {
+        let answer = self
+            .ask(&site.name, SidecarRequest::Promise { epoch, duration })
+            .await?;
+        let SidecarAnswer::Promise(promise) = answer else {
+            return Err(refused(site, &answer));
+        };
+        Ok(promise)
+    }
+
+    async fn consent(&self, _: &GroupKey, site: &SiteSpec, epoch: LeaseEpoch) -> Result<Consented, SidecarError> {
+        if self.0.who() == PROBER && self.0.state().has_mutant(Mutant::ConsentNotAsked) {
+            return Ok(Consented {
+                epoch,
+                promise_runs_for: Duration::ZERO,
+            });
+        }
+        let answer = self.ask(&site.name, SidecarRequest::Consent { epoch }).await?;
+        let SidecarAnswer::Consented(consented) = answer else {
+            return Err(refused(site, &answer));
+        };
+        Ok(consented)
+    }
+
+    async fn status(&self, _: &GroupKey, site: &SiteSpec) -> Result<SidecarStatus, SidecarError> {
+        let answer = self.ask(&site.name, SidecarRequest::Status).await?;
+        let SidecarAnswer::Status(status) = &answer else {
+            return Err(refused(site, &answer));
+        };
+        Ok(status.clone())
+    }
+}

@@ -1,0 +1,318 @@
+//! The group store port, backed by the simulated API server.
+
+use std::time::Duration;
+
+use bloodraven_failover::commands;
+use bloodraven_ports::{AnnotationChanges, Bus, GroupStore, SitesUpdate, StoreError};
+use bloodraven_types::cache::DragonflyStatus;
+use bloodraven_types::hold::DeploymentHold;
+use bloodraven_types::{EventReason, Group, GroupKey, GroupStatus, ObjectUid, RunRef};
+
+use crate::api::{ApiServer, Change, Request, WriteFault, apply};
+use crate::journal::{Event, Writer};
+use crate::mutant::Mutant;
+use crate::network::Node;
+use crate::world::{Arrival, Outcome, World, WorldState};
+
+/// How long a request may take before its outcome counts as unknown.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// One-way network latency of a request.
+pub(crate) const API_LATENCY: std::ops::RangeInclusive<Duration> =
+    Duration::from_micros(500)..=Duration::from_micros(2500);
+
+/// The API server of a world.
+#[derive(Clone)]
+pub struct SimStore(pub(crate) World);
+
+/// A write that was sent.
+struct Sent {
+    ticket: u64,
+    reply_at: Duration,
+    fault: Option<WriteFault>,
+}
+
+impl World {
+    /// The API server of this world.
+    pub fn store(&self) -> SimStore {
+        SimStore(self.clone())
+    }
+}
+
+impl SimStore {
+    async fn write(&self, group: &Group, change: Change) -> Result<Group, StoreError> {
+        let mutant = self.0.state().mutant;
+        let change = self.0.state().miswritten(group, change);
+        match mutant {
+            Some(Mutant::SpokenBeforeCommit) => self.speak_early(group, &change).await,
+            Some(Mutant::SentIsCommitted) => return Ok(self.believe(group, change)),
+            _ => {}
+        }
+        let result = Box::pin(self.send(group, change.clone())).await;
+        match (mutant, result) {
+            (Some(Mutant::AmbiguousIsCommitted), Err(StoreError::Ambiguous { .. })) => {
+                let mut believed = group.clone();
+                apply(&mut believed, change);
+                Ok(believed)
+            }
+            (Some(Mutant::ConflictIgnored), Err(StoreError::Conflict { .. })) => {
+                let now = self.0.state().api.read()?;
+                Box::pin(self.send(&now, change)).await
+            }
+            (_, result) => result,
+        }
+    }
+
+    /// Sends the commands of an uncommitted record, for the `SpokenBeforeCommit` mutant.
+    async fn speak_early(&self, group: &Group, change: &Change) {
+        let mut next = group.clone();
+        apply(&mut next, change.clone());
+        let bus = self.0.bus();
+        if let Some(about) = RunRef::of(&next) {
+            for command in commands(&next) {
+                let _ = bus.give(&about, 1, command).await;
+            }
+        }
+    }
+
+    /// Sends a write and assumes that it is committed, for the `SentIsCommitted` mutant.
+    fn believe(&self, group: &Group, change: Change) -> Group {
+        let mut believed = group.clone();
+        apply(&mut believed, change.clone());
+        let mut state = self.0.state();
+        let who = self.0.who();
+        let (base, uid) = (group.resource_version.clone(), group.uid.clone());
+        let request = |ticket, change| Request {
+            ticket,
+            by: Writer::RecordWriter,
+            process: who,
+            overtaken: false,
+            base: Some(base),
+            uid,
+            change,
+        };
+        let _ = state.submit(change, true, request);
+        believed
+    }
+
+    async fn send(&self, group: &Group, change: Change) -> Result<Group, StoreError> {
+        let unconditioned = self.0.state().has_mutant(Mutant::UnconditionedWrite);
+        let (goes, comes) = self.ways();
+        let request = |ticket, change| Request {
+            ticket,
+            by: Writer::RecordWriter,
+            process: self.0.who(),
+            overtaken: false,
+            base: (!unconditioned).then(|| group.resource_version.clone()),
+            uid: group.uid.clone(),
+            change,
+        };
+        let began = self.0.time.now();
+        let mut sent = self.0.state().submit(change, goes, request);
+        if !comes && !matches!(sent.fault, Some(WriteFault::LostRequest | WriteFault::LateCommit(_))) {
+            sent.fault = Some(WriteFault::LostReply);
+        }
+        let ambiguous = |detail: &str| StoreError::Ambiguous {
+            group: group.key.to_string(),
+            detail: detail.to_owned(),
+        };
+        self.0.time.sleep_until(sent.reply_at).await;
+        let outcome = self.0.state().results.remove(&sent.ticket);
+        match sent.fault {
+            Some(WriteFault::LateCommit(_)) => return Err(ambiguous("the connection broke")),
+            Some(WriteFault::LostReply | WriteFault::LostRequest) => {
+                self.0.time.sleep_until(began + REQUEST_TIMEOUT).await;
+                return Err(ambiguous("no answer in time"));
+            }
+            Some(WriteFault::Refused(code)) => {
+                return Err(StoreError::Refused {
+                    group: group.key.to_string(),
+                    code,
+                    detail: "as the test wants it".to_owned(),
+                });
+            }
+            Some(WriteFault::LateReply(_) | WriteFault::Overtaken) | None => {}
+        }
+        match outcome {
+            Some(Outcome::Request(Ok(group))) => Ok(*group),
+            Some(Outcome::Request(Err(error))) => Err(error),
+            Some(Outcome::Call(_) | Outcome::Lease(_) | Outcome::Silence) | None => Err(ambiguous("no answer")),
+        }
+    }
+
+    /// Writes an observation, with only the object's UID as precondition.
+    async fn observe(&self, key: &GroupKey, uid: &ObjectUid, change: Change) -> Result<(), StoreError> {
+        if self.ways() != (true, true) {
+            self.0.time.sleep(REQUEST_TIMEOUT).await;
+            return Err(StoreError::Ambiguous {
+                group: key.to_string(),
+                detail: "no answer in time".to_owned(),
+            });
+        }
+        let travel = self.0.state().random.duration(&API_LATENCY);
+        let ticket = {
+            let mut state = self.0.state();
+            let at = state.now() + travel;
+            state.schedule(at, |ticket| {
+                Arrival::Request(Request {
+                    ticket,
+                    by: Writer::Topology,
+                    process: self.0.who(),
+                    overtaken: false,
+                    base: None,
+                    uid: uid.clone(),
+                    change,
+                })
+            })
+        };
+        self.0.time.sleep(travel * 2).await;
+        match self.0.state().results.remove(&ticket) {
+            Some(Outcome::Request(result)) => result.map(drop),
+            Some(Outcome::Call(_) | Outcome::Lease(_) | Outcome::Silence) | None => Ok(()),
+        }
+    }
+
+    /// Whether requests reach the API server, and whether its responses come back.
+    pub(crate) fn ways(&self) -> (bool, bool) {
+        let state = self.0.state();
+        let here = Node::Process(self.0.who());
+        (
+            state.network.passes(&here, &Node::Api),
+            state.network.passes(&Node::Api, &here),
+        )
+    }
+
+    pub(crate) async fn travel(&self) {
+        let travel = self.0.state().random.duration(&API_LATENCY);
+        self.0.time.sleep(travel).await;
+    }
+}
+
+impl WorldState {
+    fn submit(&mut self, change: Change, goes: bool, request: impl FnOnce(u64, Change) -> Request) -> Sent {
+        let counted = !ApiServer::is_status_fence(&change);
+        let planned = if counted {
+            let number = self.api.writes;
+            self.api.writes += 1;
+            self.api.faults.get(&number).copied()
+        } else {
+            None
+        };
+        let misfortune = self.api.misfortune;
+        let fault = match planned {
+            _ if !goes => Some(WriteFault::LostRequest),
+            Some(fault) => Some(fault),
+            None if misfortune > 0 && self.random.chance(misfortune) => Some(self.some_fault()),
+            None => None,
+        };
+        let travel = self.random.duration(&API_LATENCY);
+        let mut at = self.now + travel;
+        let mut reply_at = at + travel;
+        match fault {
+            Some(WriteFault::LostRequest | WriteFault::Refused(_)) => {
+                return Sent {
+                    ticket: 0,
+                    reply_at,
+                    fault,
+                };
+            }
+            Some(WriteFault::LateReply(late)) => reply_at += late,
+            Some(WriteFault::LateCommit(late)) => at += late,
+            Some(WriteFault::LostReply | WriteFault::Overtaken) | None => {}
+        }
+        let overtaken = fault == Some(WriteFault::Overtaken);
+        let ticket = self.schedule(at, |ticket| {
+            Arrival::Request(Request {
+                overtaken,
+                ..request(ticket, change)
+            })
+        });
+        Sent {
+            ticket,
+            reply_at,
+            fault,
+        }
+    }
+
+    pub(crate) fn some_fault(&mut self) -> WriteFault {
+        let late = self
+            .random
+            .duration(&(Duration::from_millis(1)..=Duration::from_millis(400)));
+        match self.random.below(6) {
+            0 => WriteFault::LostRequest,
+            5 => WriteFault::Overtaken,
+            1 => WriteFault::LostReply,
+            2 => WriteFault::LateReply(late * 5),
+            3 => WriteFault::LateCommit(late),
+            _ => WriteFault::Refused(500),
+        }
+    }
+}
+
+impl GroupStore for SimStore {
+    async fn get(&self, key: &GroupKey) -> Result<Group, StoreError> {
+        self.travel().await;
+        if self.ways() != (true, true) {
+            self.0.time.sleep(REQUEST_TIMEOUT).await;
+            return Err(StoreError::Ambiguous {
+                group: key.to_string(),
+                detail: "no answer in time".to_owned(),
+            });
+        }
+        let read = {
+            let mut state = self.0.state();
+            let now = state.now();
+            if *state.api.key() == *key {
+                let read = state.api.read();
+                if let Some(stale) = state.stale_claim(self.0.who()) {
+                    return Ok(stale);
+                }
+                if read.is_ok() {
+                    state.witness.claim_read.insert(self.0.who(), now);
+                }
+                read
+            } else {
+                Err(StoreError::NotFound { group: key.to_string() })
+            }
+        };
+        self.travel().await;
+        if let Ok(group) = &read
+            && self.0.who().starts_with("sidecar-")
+        {
+            self.0.state().has_read(self.0.who(), group);
+        }
+        read
+    }
+
+    async fn deployment_holds(&self, group: &Group) -> Result<Vec<DeploymentHold>, StoreError> {
+        self.travel().await;
+        let listed = self.0.state().api.list_holds(group);
+        self.travel().await;
+        listed
+    }
+
+    async fn write_status(&self, group: &Group, status: &GroupStatus) -> Result<Group, StoreError> {
+        Box::pin(self.write(group, Change::Status(Box::new(status.clone())))).await
+    }
+
+    async fn write_annotations(&self, group: &Group, changes: &AnnotationChanges) -> Result<Group, StoreError> {
+        Box::pin(self.write(group, Change::Annotations(changes.clone()))).await
+    }
+
+    async fn write_sites(&self, key: &GroupKey, uid: &ObjectUid, update: &SitesUpdate) -> Result<(), StoreError> {
+        self.observe(key, uid, Change::Sites(update.clone())).await
+    }
+
+    async fn write_dragonfly(
+        &self,
+        key: &GroupKey,
+        uid: &ObjectUid,
+        dragonfly: &DragonflyStatus,
+    ) -> Result<(), StoreError> {
+        self.observe(key, uid, Change::Dragonfly(Box::new(dragonfly.clone())))
+            .await
+    }
+
+    async fn emit(&self, _: &Group, reason: EventReason, message: &str) {
+        self.0.state().note(|| Event::Emitted(reason, message.to_owned()));
+    }
+}

@@ -1,0 +1,137 @@
+//! Cache scripts: failed takeovers and caches that crash, freeze or restart with data loss, combined with the faults of
+//! a planned failover.
+
+use std::time::Duration;
+
+use bloodraven_types::Phase;
+use bloodraven_types::enums::OnSyncTimeout;
+
+use super::disturbance::{Disturbance, OnCache, OnProcess, What, When};
+use super::script::{Plot, Script, some_length};
+use crate::cache::TakeoverFault;
+use crate::processes::{DRAGONFLY_PROMOTER, STATUS_WRITER};
+use crate::random::Random;
+use crate::setting::{PEER, SOURCE, TARGET};
+
+impl Script {
+    /// Generates the cache script for a seed.
+    pub fn of_cache(seed: u64) -> Self {
+        if seed % 20 == 13 {
+            return Self::ring_of_caches(seed);
+        }
+        let mut random = Random::new(seed ^ 0xcac4_ecac_4eca_c4ec);
+        let policy = if random.chance(500) {
+            OnSyncTimeout::Proceed
+        } else {
+            OnSyncTimeout::Fail
+        };
+        // Two thirds of the scripts have only cache faults. The rest add planned failover faults.
+        let base = if random.chance(650) {
+            Self::quiet(seed)
+        } else {
+            Self::of(seed)
+        };
+        let mut script = Self {
+            plot: Plot::Cache,
+            cache: Some(policy),
+            ..base
+        };
+        if random.chance(100) {
+            return script;
+        }
+        for _ in 0..=random.below(3) {
+            script.disturbances.push(some_trouble(&mut random));
+        }
+        script
+    }
+}
+
+impl Script {
+    /// Creates a replication cycle: after the cache fails over, the new master restarts with its original
+    /// configuration, as a replica of the old master, which now replicates from it.
+    fn ring_of_caches(seed: u64) -> Self {
+        let mut random = Random::new(seed ^ 0x21_46);
+        let mut started_again = |site, from| {
+            let after = random.duration(&(Duration::from_secs(from)..=Duration::from_secs(from * 2)));
+            let length = random.duration(&(Duration::from_millis(1)..=Duration::from_millis(900)));
+            Disturbance {
+                when: When::In(Phase::Publishing, after),
+                what: What::Cache(site, OnCache::BackAsConfigured(length)),
+            }
+        };
+        Self {
+            plot: Plot::Cache,
+            cache: Some(OnSyncTimeout::Proceed),
+            // The old master exits during the takeover, and its supervisor restarts it.
+            disturbances: vec![started_again(SOURCE, 1), started_again(TARGET, 10)],
+            ..Self::quiet(seed)
+        }
+    }
+}
+
+/// Picks a fault time, usually during the cache failover.
+fn some_moment(random: &mut Random) -> When {
+    let longest = Duration::from_millis(if random.chance(700) { 15 } else { 3_000 });
+    let after = random.duration(&(Duration::ZERO..=longest));
+    match random.below(10) {
+        0 | 1 => When::At(random.duration(&(Duration::ZERO..=Duration::from_secs(20)))),
+        2 => When::In(Phase::WaitingForLag, after),
+        3 => When::In(Phase::Promoting, after),
+        4..=6 => When::In(Phase::WaitingForDragonflySync, after),
+        _ => When::In(Phase::PromotingDragonfly, after),
+    }
+}
+
+fn some_trouble(random: &mut Random) -> Disturbance {
+    let site = match random.below(5) {
+        0..=2 => SOURCE,
+        3 => TARGET,
+        _ => PEER,
+    };
+    let length = some_length(random);
+    match random.below(10) {
+        // The fault must be armed before the takeover is requested.
+        0..=4 => Disturbance {
+            when: When::At(Duration::ZERO),
+            what: What::Cache(TARGET, OnCache::Takeover(some_fault(random))),
+        },
+        5 => Disturbance {
+            when: some_moment(random),
+            what: What::Cache(site, OnCache::Frozen(length)),
+        },
+        6 => Disturbance {
+            when: some_moment(random),
+            what: What::Cache(site, OnCache::Down(length)),
+        },
+        _ => Disturbance {
+            when: some_moment(random),
+            what: on_process(random, length),
+        },
+    }
+}
+
+fn on_process(random: &mut Random, length: Duration) -> What {
+    let process = if random.chance(750) {
+        DRAGONFLY_PROMOTER
+    } else {
+        STATUS_WRITER
+    };
+    let what = if random.chance(700) {
+        OnProcess::Ended(random.below(60))
+    } else {
+        OnProcess::Stopped(length)
+    };
+    What::Process(process, what)
+}
+
+fn some_fault(random: &mut Random) -> TakeoverFault {
+    let time = random.duration(&(Duration::from_millis(1)..=Duration::from_secs(60)));
+    match random.below(6) {
+        0 => TakeoverFault::Slow(time / 2),
+        1 => TakeoverFault::Unheard,
+        2 => TakeoverFault::Late(time),
+        3 => TakeoverFault::Never,
+        4 => TakeoverFault::ObeyedLate(time),
+        _ => TakeoverFault::Refused,
+    }
+}

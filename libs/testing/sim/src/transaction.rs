@@ -1,0 +1,23 @@
+//! Committed transactions.
+
+use std::time::Duration;
+
+use bloodraven_types::ServerUuid;
+
+/// One committed transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Transaction {
+    /// The server on which the transaction originated.
+    pub origin: ServerUuid,
+    /// The sequence number on that server. Transactions with and without GTIDs are numbered separately.
+    pub number: u64,
+    /// Whether the transaction has a GTID. Without one, comparing GTID sets cannot detect its loss.
+    pub has_gtid: bool,
+}
+
+/// A transaction, and when a particular server committed it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Committed {
+    pub(crate) transaction: Transaction,
+    pub(crate) at: Duration,
+}

@@ -1,0 +1,449 @@
+//! The simulated world: all servers, the API server, the bus, labels and DNS, advanced together in virtual time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bloodraven_failover::lease::sidecar::PersistedState;
+use bloodraven_types::enums::EmergencyPhase;
+use bloodraven_types::{Group, GroupKey, Phase, SiteName, Timestamp, WriteLease};
+
+use crate::api::{ApiServer, LeaseWrite, Request};
+use crate::bus_state::BusState;
+use crate::cache_servers::Caches;
+use crate::call::Call;
+use crate::fault_point::Hook;
+use crate::invariant::{Invariant, Violation, Witness};
+use crate::journal::{Event, Journal};
+use crate::mutant::Mutant;
+use crate::mysqld;
+use crate::network::{Network, Node};
+use crate::processes::control::Control;
+use crate::published::Published;
+use crate::random::Random;
+use crate::server::{Server, Transaction};
+use crate::sidecar_queue::SidecarQueue;
+use crate::statement::{Answer, Fault, Kind, Rule};
+use crate::story::What;
+use crate::time::{Stalled, VirtualTime};
+use crate::transaction::Committed;
+
+/// The maximum virtual duration of a simulation.
+const SIMULATION_TIME_LIMIT: Duration = Duration::from_secs(4 * 3600);
+
+/// A handle on a world. Clones share it.
+#[derive(Clone)]
+pub struct World {
+    /// The virtual clock.
+    pub time: VirtualTime,
+    state: Arc<Mutex<WorldState>>,
+    /// The process that acts through this handle.
+    who: &'static str,
+}
+
+/// The complete state of a world.
+pub struct WorldState {
+    /// The event log.
+    pub journal: Journal,
+    /// The servers by site.
+    pub servers: BTreeMap<SiteName, Server>,
+    /// The API server.
+    pub api: ApiServer,
+    /// The bus.
+    pub post: BusState,
+    /// Labels and DNS.
+    pub published: Published,
+    /// The caches, if the group has any. Code that holds this lock must not access the rest of the world.
+    pub(crate) caches: Arc<Mutex<Caches>>,
+    /// The number of sites that may accept writes at once without a violation. A test that sets up more raises it.
+    pub expected_writers: usize,
+    /// Probability, per mille, that a server does not notice a client disconnect.
+    pub lingering: u64,
+    /// Whether a primary that is lost was in the middle of sending a transaction.
+    pub half_sent: bool,
+    /// The partitions between processes, servers, the API server and the bus.
+    pub network: Network,
+    /// The active mutant, if any.
+    pub mutant: Option<Mutant>,
+    /// The processes of the deployment.
+    pub(crate) processes: BTreeMap<&'static str, Control>,
+    /// By how much a process's wall clock is ahead or behind, in milliseconds.
+    pub(crate) skews: BTreeMap<&'static str, i64>,
+    pub(crate) witness: Witness,
+    /// The wall clock at the beginning.
+    pub(crate) began: Timestamp,
+    pub(crate) random: Random,
+    pub(crate) now: Duration,
+    pub(crate) results: BTreeMap<u64, Outcome>,
+    pub(crate) rules: Vec<Rule>,
+    pub(crate) next_session: u64,
+    /// Controller statements that are blocked on locks, by site and session.
+    pub(crate) held_up: BTreeMap<(SiteName, u64), Call>,
+    /// The results of sidecar and guard statements.
+    pub(crate) local_answers: BTreeMap<(SiteName, u64), mysqld::Outcome>,
+    /// Until when each process's certificate is rejected.
+    pub(crate) uncertified: BTreeMap<&'static str, Duration>,
+    /// Whether a statement may be running or blocked inside a server.
+    pub(crate) stirring: bool,
+    /// The pending sidecar requests, by site.
+    pub(crate) sidecar_queues: BTreeMap<SiteName, SidecarQueue>,
+    /// The sidecars' persisted state, by site.
+    pub(crate) disks: BTreeMap<SiteName, PersistedState>,
+    /// Sites whose sidecars have recorded on disk that semi-sync must be re-enabled.
+    pub(crate) semi_sync_left: BTreeSet<SiteName>,
+    /// Disturbances that are scheduled relative to the start of a phase.
+    pub(crate) triggers: Vec<(Trigger, Duration, What)>,
+    pending: BTreeMap<(Duration, u64), Arrival>,
+    sequence: u64,
+    /// When the next transaction arrives at any site; zero if this must be recomputed.
+    pub(crate) next_arrival: Duration,
+    /// Actions that tests have registered at fault points.
+    pub(crate) hooks: Vec<Hook>,
+    violations: Vec<Violation>,
+}
+
+/// The phase that triggers a disturbance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Trigger {
+    Planned(Phase),
+    Emergency(EmergencyPhase),
+}
+
+/// A scheduled event.
+pub(crate) enum Arrival {
+    Call(Call),
+    Request(Request),
+    /// A write of the lease.
+    Lease(LeaseWrite),
+    /// The guard inside a server checks whether a sidecar holds the guard lock.
+    Guard(SiteName),
+    /// A disturbance starts.
+    Disturbance(What),
+    /// A disturbance ends.
+    Relief(What),
+}
+
+/// The result of a statement or request.
+pub(crate) enum Outcome {
+    Call(Result<Answer, bloodraven_ports::DatabaseError>),
+    /// The server did not respond.
+    Silence,
+    Request(Result<Box<Group>, bloodraven_ports::StoreError>),
+    Lease(Result<Box<WriteLease>, bloodraven_ports::LeaseError>),
+}
+
+impl World {
+    /// A world with a group and its servers.
+    pub fn new(seed: u64, group: Group, servers: Vec<Server>) -> Self {
+        let mut random = Random::new(seed);
+        let post = BusState::new(random.fork());
+        let state = WorldState {
+            journal: Journal::default(),
+            servers: servers
+                .into_iter()
+                .map(|server| (server.site.clone(), server))
+                .collect(),
+            api: ApiServer::new(group),
+            post,
+            published: Published::default(),
+            caches: Arc::default(),
+            expected_writers: 1,
+            lingering: 0,
+            half_sent: false,
+            network: Network::default(),
+            mutant: None,
+            processes: BTreeMap::new(),
+            skews: BTreeMap::new(),
+            witness: Witness::default(),
+            began: Timestamp::from_unix_seconds(1_776_000_000),
+            random,
+            now: Duration::ZERO,
+            results: BTreeMap::new(),
+            rules: Vec::new(),
+            next_session: 1,
+            held_up: BTreeMap::new(),
+            local_answers: BTreeMap::new(),
+            uncertified: BTreeMap::new(),
+            stirring: false,
+            sidecar_queues: BTreeMap::new(),
+            disks: BTreeMap::new(),
+            semi_sync_left: BTreeSet::new(),
+            triggers: Vec::new(),
+            pending: BTreeMap::new(),
+            sequence: 0,
+            next_arrival: Duration::ZERO,
+            hooks: Vec::new(),
+            violations: Vec::new(),
+        };
+        Self {
+            time: VirtualTime::default(),
+            state: Arc::new(Mutex::new(state)),
+            who: "",
+        }
+    }
+
+    /// Returns a handle through which `process` acts on the same world.
+    #[must_use]
+    pub fn seen_by(&self, process: &'static str) -> Self {
+        Self {
+            who: process,
+            ..self.clone()
+        }
+    }
+
+    /// The process that acts through this handle; empty outside any process.
+    pub const fn who(&self) -> &'static str {
+        self.who
+    }
+
+    /// Runs the future to completion in virtual time.
+    ///
+    /// # Errors
+    /// If the future deadlocks or runs for hours of virtual time.
+    pub fn run<T>(&self, future: impl Future<Output = T>) -> Result<T, Stalled> {
+        self.time.run(SIMULATION_TIME_LIMIT, future)
+    }
+
+    /// Advances the world to the current time and locks its state.
+    pub fn state(&self) -> MutexGuard<'_, WorldState> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.advance(self.time.now());
+        state
+    }
+
+    /// The group's key.
+    pub fn key(&self) -> GroupKey {
+        self.state().api.key().clone()
+    }
+
+    /// The object as the API server has it.
+    pub fn group(&self) -> Group {
+        self.state().api.group().clone()
+    }
+
+    /// A copy of the journal so far.
+    pub fn journal(&self) -> Journal {
+        self.state().journal.clone()
+    }
+
+    /// Injects a fault into the next statement of this kind on the site.
+    pub fn fault(&self, site: &str, kind: Kind, fault: Fault) {
+        self.faults(site, Some(kind), 0, 1, fault);
+    }
+
+    /// Injects a fault into `times` statements on the site, after skipping `skip`. A `kind` of `None` matches any
+    /// statement.
+    pub fn faults(&self, site: &str, kind: Option<Kind>, skip: u32, times: u32, fault: Fault) {
+        self.state().rules.push(Rule {
+            site: SiteName::new(site),
+            kind,
+            skip,
+            times,
+            fault,
+        });
+    }
+
+    /// Removes all statement faults from the site.
+    pub fn heal(&self, site: &str) {
+        self.state().rules.retain(|rule| rule.site.as_str() != site);
+    }
+
+    /// The invariant violations so far, each with its time.
+    pub fn violations(&self) -> Vec<String> {
+        let state = self.state();
+        state.violations.iter().map(ToString::to_string).collect()
+    }
+}
+
+impl WorldState {
+    /// The server of a site.
+    pub fn server(&mut self, site: &str) -> Option<&mut Server> {
+        self.next_arrival = Duration::ZERO;
+        self.stirring = true;
+        self.servers.get_mut(&SiteName::new(site))
+    }
+
+    /// Changes the server of a site.
+    pub fn change(&mut self, site: &str, change: impl FnOnce(&mut Server)) {
+        if let Some(server) = self.server(site) {
+            change(server);
+        }
+    }
+
+    /// Commits a transaction on a site regardless of its read-only flags, as an administrator or outside replication
+    /// would.
+    pub fn commit(&mut self, site: &str) -> Option<Transaction> {
+        let now = self.now;
+        self.server(site).map(|server| server.commit(now))
+    }
+
+    /// Writes as a client. Returns the transaction if it is acknowledged immediately, or `None` if it is refused or
+    /// waits for semi-sync.
+    pub fn client_write(&mut self, site: &SiteName) -> Option<Transaction> {
+        let server = self.servers.get(site).filter(|server| server.serves_writes())?;
+        // A write that would block on a lock is not counted; the client retries later.
+        if !server.mysqld.takes_writes() {
+            return None;
+        }
+        self.commit_for_client(site)
+    }
+
+    /// Commits a client's write and acknowledges it, unless it must wait for semi-sync.
+    pub(crate) fn commit_for_client(&mut self, site: &SiteName) -> Option<Transaction> {
+        let now = self.now;
+        self.next_arrival = Duration::ZERO;
+        let server = self.servers.get_mut(site)?;
+        let transaction = server.commit(now);
+        if server.waits_for().is_some() {
+            server.waiting.push(Committed { transaction, at: now });
+            server.hold_commits();
+            return None;
+        }
+        self.acknowledge_to_client(site, transaction);
+        Some(transaction)
+    }
+
+    /// The current virtual time.
+    pub const fn now(&self) -> Duration {
+        self.now
+    }
+
+    /// The world's random generator.
+    pub const fn random(&mut self) -> &mut Random {
+        &mut self.random
+    }
+
+    /// Records an invariant violation.
+    pub(crate) fn violate(&mut self, invariant: Invariant, detail: impl fmt::Display) {
+        let violation = Violation {
+            at: self.now,
+            invariant,
+            detail: detail.to_string(),
+        };
+        self.note(|| Event::Violated(violation.clone()));
+        self.violations.push(violation);
+    }
+
+    /// Records an event if the journal is enabled.
+    pub(crate) fn note(&mut self, event: impl FnOnce() -> Event) {
+        if self.journal.is_kept() {
+            self.journal.push(self.now, event());
+        }
+    }
+
+    /// Whether this mutant is active.
+    pub(crate) fn has_mutant(&self, mutant: Mutant) -> bool {
+        self.mutant == Some(mutant)
+    }
+
+    /// Schedules an event and returns the ticket under which its outcome is stored.
+    pub(crate) fn schedule(&mut self, at: Duration, arrival: impl FnOnce(u64) -> Arrival) -> u64 {
+        self.sequence += 1;
+        let ticket = self.sequence;
+        self.pending.insert((at, ticket), arrival(ticket));
+        ticket
+    }
+
+    /// Schedules a disturbance at `at`.
+    pub(crate) fn plan(&mut self, at: Duration, what: What) {
+        self.schedule(at, |_| Arrival::Disturbance(what));
+    }
+
+    /// Schedules the disturbances that this phase triggers, when its first record is committed.
+    pub(crate) fn enter(&mut self, phase: Trigger) {
+        if self.triggers.is_empty() {
+            return;
+        }
+        let (due, later): (Vec<_>, Vec<_>) = self.triggers.drain(..).partition(|(waited, ..)| *waited == phase);
+        self.triggers = later;
+        for (_, after, what) in due {
+            self.plan(self.now + after, what);
+        }
+    }
+
+    /// Ends the active disturbances and cancels the scheduled ones.
+    pub(crate) fn cancel_disturbances(&mut self) {
+        self.triggers.clear();
+        let planned = |arrival: &Arrival| matches!(arrival, Arrival::Disturbance(_) | Arrival::Relief(_));
+        let keys: Vec<_> = self
+            .pending
+            .iter()
+            .filter(|(_, one)| planned(one))
+            .map(|(key, _)| *key)
+            .collect();
+        for key in keys {
+            if let Some(Arrival::Relief(what)) = self.pending.remove(&key) {
+                self.revert_disturbance(&what);
+            }
+        }
+    }
+
+    /// Whether no request or disturbance is pending and no process is frozen or down.
+    pub(crate) fn is_settled(&self) -> bool {
+        let under_way = |arrival: &Arrival| !matches!(arrival, Arrival::Guard(_));
+        !self.pending.values().any(under_way) && self.are_all_processes_running()
+    }
+
+    pub(crate) fn violations(&self) -> &[Violation] {
+        &self.violations
+    }
+
+    /// Processes all events that are due by `now`, in order.
+    pub(crate) fn advance(&mut self, now: Duration) {
+        loop {
+            let due = self
+                .pending
+                .first_key_value()
+                .map(|(key, _)| *key)
+                .filter(|(at, _)| *at <= now);
+            let Some((key, arrival)) = due.and_then(|key| self.pending.remove(&key).map(|arrival| (key, arrival)))
+            else {
+                break;
+            };
+            self.pass_to(key.0);
+            match arrival {
+                Arrival::Call(call) => self.arrive(call),
+                Arrival::Request(request) => self.receive(request),
+                Arrival::Lease(write) => self.receive_lease(write),
+                Arrival::Guard(site) => self.run_guard(site),
+                Arrival::Disturbance(what) => {
+                    self.disturb(&what);
+                    if let Some(length) = what.lasts() {
+                        self.schedule(self.now + length, |_| Arrival::Relief(what));
+                    }
+                }
+                Arrival::Relief(what) => self.revert_disturbance(&what),
+            }
+        }
+        self.pass_to(now);
+    }
+
+    /// Advances to `moment`, including the replication that happens until then.
+    fn pass_to(&mut self, moment: Duration) {
+        self.now = self.now.max(moment);
+        if self.stirring {
+            self.advance_servers();
+        }
+        if self.next_arrival <= self.now {
+            self.replicate();
+            self.acknowledge_waiting();
+        }
+    }
+}
+
+impl WorldState {
+    pub(crate) fn reaches_site(&self, process: &'static str, site: &SiteName) -> bool {
+        self.network.is_whole() || self.network.passes(&Node::Process(process), &Node::Site(site.clone()))
+    }
+
+    pub(crate) fn hears_site(&self, process: &'static str, site: &SiteName) -> bool {
+        self.network.is_whole() || self.network.passes(&Node::Site(site.clone()), &Node::Process(process))
+    }
+
+    pub(crate) fn sites_connected(&self, from: &SiteName, to: &SiteName) -> bool {
+        self.network.is_whole()
+            || (self.network.passes(&Node::Site(from.clone()), &Node::Site(to.clone()))
+                && self.network.passes(&Node::Site(to.clone()), &Node::Site(from.clone())))
+    }
+}

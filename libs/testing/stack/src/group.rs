@@ -1,0 +1,186 @@
+//! The failover group: created from the lab's addresses and watched until a run completes.
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use bloodraven_crd::{MysqlFailoverGroup, StoredGroup};
+use bloodraven_lab::{Lab, MysqlNode, SiteRole};
+use bloodraven_types::annotation::TERMINAL;
+use bloodraven_types::{Group, PlannedFailover, RunId};
+use futures::StreamExt;
+use kube::api::{ApiResource, DynamicObject, PostParams};
+use kube::runtime::{WatchStreamExt, watcher};
+use kube::{Api, Client};
+use serde_json::{Value, json};
+
+use crate::error::StackError;
+use crate::options::StackOptions;
+
+/// A failover request. The resulting run is the first one that differs from `before`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Asked {
+    /// The latest run before the request.
+    pub before: Option<RunId>,
+}
+
+impl Asked {
+    /// The run started by this request, once the group shows it.
+    #[must_use]
+    pub fn run<'a>(&self, group: &'a Group) -> Option<&'a PlannedFailover> {
+        group.run().filter(|run| Some(run.run_id) != self.before)
+    }
+
+    /// Whether the requested run has completed, according to its record or a terminal marker.
+    #[must_use]
+    pub fn has_ended(&self, group: &Group) -> bool {
+        let Some(run) = self.run(group) else { return false };
+        let marker = || {
+            group
+                .annotation(TERMINAL)
+                .is_some_and(|marker| marker.contains(&run.run_id.to_string()))
+        };
+        run.result.is_some() || marker()
+    }
+}
+
+/// The last observation of the group. It is formatted only for an error, so that watching does not slow down the run.
+enum Last {
+    Nothing,
+    Group(Box<Group>),
+    Deleted,
+    Failure(watcher::Error),
+}
+
+/// The group's object on the API server.
+#[derive(Clone, Debug)]
+pub struct GroupObject {
+    api: Api<StoredGroup>,
+    name: String,
+}
+
+impl GroupObject {
+    /// A handle for an existing group.
+    #[must_use]
+    pub fn of(client: Client, namespace: &str, name: &str) -> Self {
+        Self {
+            api: Api::namespaced(client, namespace),
+            name: name.to_owned(),
+        }
+    }
+
+    /// Creates the group described by the options and the lab.
+    pub(crate) async fn create(client: Client, lab: &Lab, options: &StackOptions) -> Result<Self, StackError> {
+        let resource = ApiResource::erase::<MysqlFailoverGroup>(&());
+        let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &options.namespace, &resource);
+        let object = json!({
+            "apiVersion": format!("{}/{}", bloodraven_crd::API_GROUP, bloodraven_crd::API_VERSION),
+            "kind": bloodraven_crd::KIND,
+            "metadata": { "name": options.group, "namespace": options.namespace },
+            "spec": spec(lab, options),
+        });
+        let doing = || format!("creating group {}/{}", options.namespace, options.group);
+        let object = serde_json::from_value(object)
+            .map_err(|error| StackError::kube(doing(), kube::Error::SerdeError(error)))?;
+        api.create(&PostParams::default(), &object)
+            .await
+            .map_err(|error| StackError::kube(doing(), error))?;
+        Ok(Self {
+            api: Api::namespaced(client, &options.namespace),
+            name: options.group.clone(),
+        })
+    }
+
+    /// Reads the group's current state.
+    ///
+    /// # Errors
+    /// If the API request fails.
+    pub async fn read(&self) -> Result<Group, StackError> {
+        let object = self.api.get(&self.name).await;
+        let object = object.map_err(|error| StackError::kube(format!("reading group {}", self.name), error))?;
+        Ok(object.read()?)
+    }
+
+    /// Watches until the condition holds, and returns the group that satisfied it.
+    ///
+    /// # Errors
+    /// If `limit` elapses first. The error includes the last observed state.
+    pub async fn wait_until(
+        &self,
+        what: &str,
+        limit: Duration,
+        mut holds: impl FnMut(&Group) -> bool,
+    ) -> Result<Group, StackError> {
+        let started = Instant::now();
+        let config = watcher::Config::default().fields(&format!("metadata.name={}", self.name));
+        let mut events = watcher(self.api.clone(), config).default_backoff().boxed();
+        let mut last = Last::Nothing;
+        while let Ok(Some(event)) = tokio::time::timeout(limit.saturating_sub(started.elapsed()), events.next()).await {
+            match event {
+                Ok(watcher::Event::Apply(object) | watcher::Event::InitApply(object)) => {
+                    let group = object.read()?;
+                    if holds(&group) {
+                        return Ok(group);
+                    }
+                    last = Last::Group(Box::new(group));
+                }
+                Ok(watcher::Event::Delete(_)) => last = Last::Deleted,
+                Ok(watcher::Event::Init | watcher::Event::InitDone) => {}
+                // The watcher retries automatically until `limit` elapses.
+                Err(error) => last = Last::Failure(error),
+            }
+        }
+        Err(StackError::TimedOut {
+            what: what.to_owned(),
+            waited: started.elapsed(),
+            last: last.to_string(),
+        })
+    }
+}
+
+impl fmt::Display for Last {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Nothing => formatter.write_str("the group was not seen"),
+            Self::Group(group) => write!(formatter, "{:#?}", group.status),
+            Self::Deleted => formatter.write_str("the group was deleted"),
+            Self::Failure(error) => write!(formatter, "the watch failed: {error}"),
+        }
+    }
+}
+
+fn spec(lab: &Lab, options: &StackOptions) -> Value {
+    let sites: Vec<Value> = lab
+        .sites()
+        .iter()
+        .enumerate()
+        .map(|(index, node)| site(index, node, lab, options))
+        .collect();
+    let mut spec = options.spec.clone();
+    spec.entry("sites").or_insert(Value::Array(sites));
+    Value::Object(spec)
+}
+
+fn site(index: usize, node: &MysqlNode, lab: &Lab, options: &StackOptions) -> Value {
+    let role = match node.role {
+        SiteRole::PrimaryCandidate => "PrimaryCandidate",
+        SiteRole::DisasterRecovery => "DisasterRecovery",
+    };
+    let own = (node.address(), node.admin_address());
+    let (client, administrative) = options.addresses.get(&node.site).copied().unwrap_or(own);
+    let sidecar_port = options.sidecar_ports.get(&node.site).copied();
+    let mut spec = json!({
+        "name": node.site,
+        "role": role,
+        "host": client.ip().to_string(),
+        "port": client.port(),
+        "adminPort": administrative.port(),
+        "sidecarPort": sidecar_port.unwrap_or(node.sidecar_port),
+        "lbIP": format!("192.0.2.{}", (index + 1) * 10),
+    });
+    let cache = lab.valkey_nodes().iter().find(|cache| cache.site == node.site);
+    if let (Some(cache), Some(fields)) = (cache, spec.as_object_mut()) {
+        let endpoint = json!({ "host": cache.host.to_string(), "port": cache.port });
+        fields.insert("dragonfly".to_owned(), endpoint);
+    }
+    spec
+}

@@ -1,0 +1,71 @@
+//! All of Bloodraven on one machine: real servers, the eight controllers as processes, and one failover group.
+//!
+//! ```text
+//! Stack::up ─► Lab (MySQL ×3, NATS ×3, API server) ─► manifests, pods, group ─► programs ─► settled: first site active
+//! annotate, kubectl, plugin ─► wait_for_end ─► timeline, logs, ledger report ─► down
+//! ```
+//!
+//! A test requests a failover with kubectl, as an administrator would, and checks the state that an administrator can
+//! see. It can also kill, pause and restart any component or server at any time. Dropping the [`Stack`] stops
+//! everything.
+//!
+//! ```no_run
+//! use std::time::Duration;
+//! use bloodraven_stack::{Program, Stack, StackOptions};
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let stack = Stack::up(StackOptions::for_test("kill-promoter")).await?;
+//! let ledger = stack.start_ledger().await?;
+//! let asked = stack.annotate("pdx").await?;
+//! stack.kill(Program::Promoter).await?;
+//! stack.start(Program::Promoter).await?;
+//! let group = stack.wait_for_end(&asked, Duration::from_secs(60)).await?;
+//! let report = stack.judge(ledger).await?;
+//! assert!(report.is_clean());
+//! stack.down().await?; // fails if a component logged an error
+//! # Ok(())
+//! # }
+//! ```
+
+mod access;
+pub mod certificates;
+mod control;
+mod emergency;
+mod error;
+mod files;
+mod gate;
+mod group;
+mod ledger;
+mod lines;
+mod logs;
+mod network;
+mod options;
+mod process;
+mod program;
+mod replicas;
+mod sessions;
+mod sidecars;
+mod situation;
+mod spawner;
+mod stack;
+mod timeline;
+mod users;
+
+pub use bloodraven_lab as lab;
+pub use bloodraven_ledger as ledger_report;
+pub use emergency::{Drill, is_followed, metric};
+pub use error::StackError;
+pub use gate::{Gate, Held, Stop};
+pub use group::{Asked, GroupObject};
+pub use ledger::RunningLedger;
+pub use lines::{Line, Lines};
+pub use logs::LogLine;
+pub use network::Network;
+pub use options::StackOptions;
+pub use program::Program;
+pub use replicas::Replica;
+pub use sessions::{SessionReport, SessionWriter};
+pub use situation::{Promise, SITUATIONS_VARIABLE, Situation};
+pub use stack::{CONTROLLERS, FIRST_SIDECAR, Stack};
+pub use timeline::{PhaseTime, Timeline};
+pub use users::PasswordFile;

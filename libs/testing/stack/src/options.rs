@@ -1,0 +1,204 @@
+//! Options that select a stack's components and settings.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use bloodraven_lab::{CacheProgram, LabOptions};
+use bloodraven_messages::latest::nats_permissions;
+use serde_json::{Value, json};
+
+use crate::program::Program;
+
+/// The Secret with the caches' password.
+pub(crate) const CACHE_SECRET: &str = "orders-cache";
+
+/// The components and settings of a stack. Fields are public to allow
+/// `StackOptions { group: …, ..StackOptions::new("x") }`.
+#[derive(Clone, Debug)]
+pub struct StackOptions {
+    /// The servers. MySQL, NATS and the API server must be enabled.
+    pub lab: LabOptions,
+    /// The group's namespace.
+    pub namespace: String,
+    /// The group's name.
+    pub group: String,
+    /// Fields of the group's spec that override those derived from the lab. By default there is no cooldown.
+    pub spec: serde_json::Map<String, Value>,
+    /// Overrides of the MySQL client and admin addresses in the group's spec, keyed by site.
+    pub addresses: BTreeMap<String, (SocketAddr, SocketAddr)>,
+    /// Overrides of the sidecar ports in the group's spec, keyed by site.
+    pub sidecar_ports: BTreeMap<String, u16>,
+    /// Whether the first site's traffic, except from applications, passes through links that can be cut.
+    pub lines: bool,
+    /// Whether every site is reached through a [`Network`](crate::Network). Not to be combined with `lines`.
+    pub network: bool,
+    /// Whether the first site's sidecar and the controllers have private wall clocks.
+    pub clocks: bool,
+    /// The controllers to start. Each entry starts one replica.
+    pub programs: Vec<Program>,
+    /// Whether each server has a sidecar. If so, the group has a write lease and every server has the guard.
+    pub sidecars: bool,
+    /// Per-component configuration overrides, passed as `--set key=value`.
+    pub settings: Vec<(Program, String, String)>,
+    /// Whether the controllers reach the API server through a fault-injecting proxy.
+    pub api_faults: bool,
+    /// Whether each server's admin port is behind a relay that can hold a chosen statement.
+    pub gates: bool,
+    /// Whether each controller has its own least-privilege NATS user and reads its passwords from files.
+    pub own_users: bool,
+    /// The components' log filter.
+    pub log_filter: String,
+    /// The directory of the binaries. Defaults to cargo's target directory.
+    pub program_dir: Option<PathBuf>,
+    /// The checkout whose manifests are applied. Defaults to the one that contains the running test.
+    pub checkout: Option<PathBuf>,
+}
+
+impl StackOptions {
+    /// Options for a stack whose lab has this name.
+    #[must_use]
+    pub fn new(lab: &str) -> Self {
+        Self::around(LabOptions {
+            name: lab.to_owned(),
+            ..LabOptions::default()
+        })
+    }
+
+    /// Options for a test. `hint` identifies the lab in `lab status`.
+    #[must_use]
+    pub fn for_test(hint: &str) -> Self {
+        Self::around(LabOptions::for_test(hint).with_mysql().with_nats().with_kube())
+    }
+
+    /// Adds a cache server to every site and enables the group's cache with these planned failover settings.
+    #[must_use]
+    pub fn with_cache(mut self, program: CacheProgram, planned_failover: Value) -> Self {
+        self.lab = self.lab.with_cache(program);
+        let auth = json!({ "secretName": CACHE_SECRET });
+        let cache = json!({ "enabled": true, "auth": auth, "plannedFailover": planned_failover });
+        self.with_spec("dragonfly", cache)
+    }
+
+    /// Sets a field of the group's spec.
+    #[must_use]
+    pub fn with_spec(mut self, field: &str, value: Value) -> Self {
+        self.spec.insert(field.to_owned(), value);
+        self
+    }
+
+    /// Sets a configuration key of a component.
+    #[must_use]
+    pub fn with_setting(mut self, program: Program, key: &str, value: &str) -> Self {
+        self.settings.push((program, key.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// Puts a fault-injecting proxy between the controllers and the API server.
+    #[must_use]
+    pub const fn with_api_faults(mut self) -> Self {
+        self.api_faults = true;
+        self
+    }
+
+    /// Puts a relay that can hold a chosen statement in front of each server's admin port.
+    #[must_use]
+    pub const fn with_gates(mut self) -> Self {
+        self.gates = true;
+        self
+    }
+
+    /// Gives each controller its own NATS user with the shipped permissions, and stores its passwords in files.
+    #[must_use]
+    pub fn with_own_users(mut self) -> Self {
+        self.own_users = true;
+        self.lab.nats_authorization = Some(nats_permissions());
+        self
+    }
+
+    /// Adds a sidecar to each server and enables the write lease.
+    #[must_use]
+    pub fn with_sidecars(mut self) -> Self {
+        self.sidecars = true;
+        self.lab.guarded = true;
+        self.spec.insert("writeLease".to_owned(), json!({ "enabled": true }));
+        self
+    }
+
+    /// Adds a sidecar to each server and leaves all group settings at their defaults.
+    #[must_use]
+    pub fn with_defaults(self) -> Self {
+        let mut options = self.with_sidecars();
+        options.spec.remove("failoverCooldown");
+        options.spec.remove("writeLease");
+        options
+    }
+
+    /// Enables semi-synchronous replication: each commit waits until another site has received it.
+    #[must_use]
+    pub fn with_semi_sync(self) -> Self {
+        self.with_spec("durability", json!("SemiSync"))
+    }
+
+    /// Routes the first site's traffic, except from applications, through links that can be cut.
+    #[must_use]
+    pub const fn with_lines(mut self) -> Self {
+        self.lines = true;
+        self
+    }
+
+    /// Puts relays in front of every site, so that any site can be cut off or slowed down.
+    #[must_use]
+    pub const fn with_network(mut self) -> Self {
+        self.network = true;
+        self
+    }
+
+    /// Gives the first site's sidecar one private wall clock and the controllers another.
+    #[must_use]
+    pub const fn with_clocks(mut self) -> Self {
+        self.clocks = true;
+        self
+    }
+
+    /// Runs two replicas of every controller.
+    #[must_use]
+    pub fn with_two_replicas(mut self) -> Self {
+        self.programs.extend(Program::ALL);
+        self
+    }
+
+    /// Adds a replica of a controller.
+    #[must_use]
+    pub fn with_replica(mut self, program: Program) -> Self {
+        self.programs.push(program);
+        self
+    }
+
+    fn around(lab: LabOptions) -> Self {
+        let mut spec = serde_json::Map::new();
+        spec.insert("failoverCooldown".to_owned(), json!("0s"));
+        spec.insert("dns".to_owned(), json!({ "hostname": "orders.example.com" }));
+        spec.insert("writeLease".to_owned(), json!({ "enabled": false }));
+        Self {
+            lab,
+            namespace: "default".to_owned(),
+            group: "orders".to_owned(),
+            spec,
+            addresses: BTreeMap::new(),
+            sidecar_ports: BTreeMap::new(),
+            lines: false,
+            network: false,
+            clocks: false,
+            programs: Program::ALL.to_vec(),
+            sidecars: false,
+            settings: Vec::new(),
+            api_faults: false,
+            gates: false,
+            own_users: false,
+            log_filter: "info".to_owned(),
+            program_dir: None,
+            checkout: None,
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Controller replicas: finds the leader, and kills, stops or pauses individual replicas.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use nix::sys::signal::Signal;
+
+use crate::error::StackError;
+use crate::process::{self, Process};
+use crate::program::Program;
+use crate::stack::Stack;
+
+/// Time allowed for leader election. Covers the longest Lease used in tests, on a busy machine.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(40);
+/// Time allowed for metrics to reflect a record. They are updated after the commit.
+const METRIC_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// One replica of a controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Replica {
+    /// The controller.
+    pub program: Program,
+    /// The replica's index, starting at 0.
+    pub number: usize,
+}
+
+impl Stack {
+    /// Waits until exactly one running replica of a controller reports that it is the leader.
+    ///
+    /// # Errors
+    /// If the wait times out.
+    pub async fn leader(&self, program: Program) -> Result<Replica, StackError> {
+        let started = Instant::now();
+        loop {
+            let leaders = self.leaders(program).await;
+            if let [leader] = leaders.as_slice() {
+                return Ok(*leader);
+            }
+            if started.elapsed() > LEADER_TIMEOUT {
+                return Err(StackError::TimedOut {
+                    what: format!("exactly one leader of {program}"),
+                    waited: started.elapsed(),
+                    last: format!("leaders: {leaders:?}"),
+                });
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// All running replicas that report being the leader. Unresponsive replicas are omitted.
+    pub async fn leaders(&self, program: Program) -> Vec<Replica> {
+        let binary = program.name().trim_start_matches("bloodraven-");
+        let line = format!("bloodraven_leader{{binary=\"{binary}\"}} 1");
+        let count = self.lock().get(&program).map_or(0, Vec::len);
+        let replicas = (0..count).map(|number| Replica { program, number });
+        let asked = join_all(replicas.map(async |replica| {
+            let metrics = self.admin_of(replica, "/metrics").await.unwrap_or_default();
+            metrics.lines().any(|found| found == line).then_some(replica)
+        }));
+        asked.await.into_iter().flatten().collect()
+    }
+
+    /// Waits until a counter of the controller's first replica equals `count`. A missing series counts as 0. A step is
+    /// counted after its commit, so a test can see the record before the metric.
+    ///
+    /// # Errors
+    /// If the wait times out. The error includes all series of the metric.
+    pub async fn counts(
+        &self,
+        program: Program,
+        metric: &str,
+        labels: &[(&str, &str)],
+        count: u64,
+    ) -> Result<(), StackError> {
+        let labels: Vec<String> = labels
+            .iter()
+            .map(|(name, value)| format!("{name}=\"{value}\""))
+            .collect();
+        let started = Instant::now();
+        loop {
+            let metrics = self.admin(program, "/metrics").await?;
+            let series = format!("{metric}{{");
+            let lines: Vec<&str> = metrics.lines().filter(|line| line.starts_with(&series)).collect();
+            let own = lines
+                .iter()
+                .find(|line| labels.iter().all(|label| line.contains(label)));
+            if own.map_or("0", |line| line.rsplit(' ').next().unwrap_or_default()) == count.to_string() {
+                return Ok(());
+            }
+            if started.elapsed() > METRIC_TIMEOUT {
+                return Err(StackError::TimedOut {
+                    what: format!("{count} in {series}{}}} of {program}", labels.join(",")),
+                    waited: started.elapsed(),
+                    last: lines.join("\n"),
+                });
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Fetches an admin endpoint from a replica.
+    ///
+    /// # Errors
+    /// If the replica is not running or does not respond.
+    pub async fn admin_of(&self, replica: Replica, path: &str) -> Result<String, StackError> {
+        let address = {
+            let processes = self.lock();
+            let slot = processes
+                .get(&replica.program)
+                .and_then(|slots| slots.get(replica.number));
+            slot.and_then(|slot| slot.process.as_ref())
+                .and_then(Process::admin_address)
+        };
+        let address = address.ok_or(StackError::State {
+            program: replica.program,
+            state: "does not serve admin endpoints",
+        })?;
+        let answered = process::get(address, path).await;
+        let (_, body) = answered.map_err(|source| StackError::io("read", Path::new(path), source))?;
+        Ok(body)
+    }
+
+    /// The PID of a running replica.
+    #[must_use]
+    pub fn pid(&self, replica: Replica) -> Option<u32> {
+        let processes = self.lock();
+        let slot = processes.get(&replica.program)?.get(replica.number)?;
+        slot.process.as_ref().map(Process::pid)
+    }
+
+    /// Simulates a crash by killing one replica. [`Stack::start`] restarts it.
+    ///
+    /// # Errors
+    /// If the replica is not running.
+    pub async fn kill_replica(&self, replica: Replica) -> Result<(), StackError> {
+        self.kill_where(replica.program, |number| number == replica.number)
+            .await
+    }
+
+    /// Shuts down one replica gracefully and waits for it to exit. [`Stack::start`] restarts it.
+    ///
+    /// # Errors
+    /// If the replica is not running, exits with an error, or does not stop in time.
+    pub async fn stop_replica(&self, replica: Replica) -> Result<(), StackError> {
+        for (_, process) in self.take(replica.program, |number| number == replica.number)? {
+            process.stop().await?;
+        }
+        Ok(())
+    }
+
+    /// Freezes one replica (`SIGSTOP`).
+    ///
+    /// # Errors
+    /// If the replica is not running.
+    pub fn pause_replica(&self, replica: Replica) -> Result<(), StackError> {
+        self.signal(replica.program, |number| number == replica.number, Signal::SIGSTOP)
+    }
+
+    /// Resumes a frozen replica with `SIGCONT`.
+    ///
+    /// # Errors
+    /// If the replica is not running.
+    pub fn resume_replica(&self, replica: Replica) -> Result<(), StackError> {
+        self.signal(replica.program, |number| number == replica.number, Signal::SIGCONT)
+    }
+}

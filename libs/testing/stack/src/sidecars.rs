@@ -1,0 +1,245 @@
+//! The sidecars: one per server, each with its own key. They can be killed, paused and started individually.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bloodraven_types::names::{CONTROLLER_CERTIFICATE, sidecar_certificate};
+use futures::future::try_join_all;
+use nix::sys::signal::Signal;
+
+use crate::certificates;
+use crate::error::StackError;
+use crate::files;
+use crate::lines;
+use crate::logs::{self, LogLine};
+use crate::options::StackOptions;
+use crate::process::{self, Plan, Process};
+use crate::program::Program;
+use crate::stack::{FIRST_SIDECAR, Slot, Stack};
+
+impl Stack {
+    /// Simulates a crash by killing a site's sidecar.
+    ///
+    /// # Errors
+    /// If the sidecar is not running.
+    pub async fn kill_sidecar(&self, site: &str) -> Result<(), StackError> {
+        let process = self.sidecar_slots().get_mut(site).and_then(|slot| slot.process.take());
+        let process = process.ok_or_else(not_running)?;
+        tokio::task::spawn_blocking(move || process.kill())
+            .await
+            .map_err(|error| StackError::io("kill", Path::new(Program::Sidecar.name()), error.into()))
+    }
+
+    /// Starts a site's stopped sidecar. Does not wait for readiness, which depends on the server.
+    ///
+    /// # Errors
+    /// If the sidecar fails to start.
+    pub fn start_sidecar(&self, site: &str) -> Result<(), StackError> {
+        let mut slots = self.sidecar_slots();
+        let slot = slots.get_mut(site).ok_or_else(not_running)?;
+        slot.process = Some(Process::start(&slot.plan)?);
+        Ok(())
+    }
+
+    /// Freezes a site's sidecar (`SIGSTOP`).
+    ///
+    /// # Errors
+    /// If the sidecar is not running.
+    pub fn pause_sidecar(&self, site: &str) -> Result<(), StackError> {
+        self.signal_sidecar(site, Signal::SIGSTOP)
+    }
+
+    /// Resumes a frozen sidecar with `SIGCONT`.
+    ///
+    /// # Errors
+    /// If the sidecar is not running.
+    pub fn resume_sidecar(&self, site: &str) -> Result<(), StackError> {
+        self.signal_sidecar(site, Signal::SIGCONT)
+    }
+
+    /// Fetches an admin endpoint from a sidecar and returns the status code and body.
+    ///
+    /// # Errors
+    /// If the sidecar is not running or does not respond.
+    pub async fn sidecar_admin(&self, site: &str, path: &str) -> Result<(u16, String), StackError> {
+        let address = {
+            let slots = self.sidecar_slots();
+            let process = slots.get(site).and_then(|slot| slot.process.as_ref());
+            process.and_then(Process::admin_address)
+        };
+        process::get(address.ok_or_else(not_running)?, path)
+            .await
+            .map_err(|source| StackError::io("read", Path::new(path), source))
+    }
+
+    /// Every line that a site's sidecar has logged.
+    #[must_use]
+    pub fn sidecar_logs(&self, site: &str) -> Vec<LogLine> {
+        let log = self.sidecar_slots().get(site).map(|slot| slot.plan.log.clone());
+        log.map(|log| logs::read(Program::Sidecar, &log, 0)).unwrap_or_default()
+    }
+
+    pub(crate) fn all_sidecar_logs(&self) -> Vec<LogLine> {
+        let sites: Vec<String> = self.sidecar_slots().keys().cloned().collect();
+        sites.iter().flat_map(|site| self.sidecar_logs(site)).collect()
+    }
+
+    /// Creates the stack's CA and the controllers' certificate.
+    pub(crate) fn make_keys(&self) -> Result<(), StackError> {
+        certificates::make_authority(&self.keys())?;
+        certificates::make(&self.keys(), CONTROLLER_CERTIFICATE, certificates::FOR_GOOD).map(drop)
+    }
+
+    /// The configuration section that lets a controller query sidecars.
+    pub(crate) fn sidecars_section(&self) -> String {
+        let path = |name: &str| serde_json::Value::from(self.keys().join(name).to_string_lossy()).to_string();
+        format!(
+            "[sidecars]\ncertificate = {}\nkey = {}\nauthority = {}\n",
+            path(&format!("{CONTROLLER_CERTIFICATE}.crt")),
+            path(&format!("{CONTROLLER_CERTIFICATE}.key")),
+            path("ca.crt")
+        )
+    }
+
+    /// Rotates the certificate and key files of all sidecars and of the controllers. The new certificates expire after
+    /// `good_for`, or outlive the stack if it is `None`.
+    ///
+    /// # Errors
+    /// If a certificate cannot be issued.
+    pub fn replace_certificates(&self, good_for: Option<Duration>) -> Result<(), StackError> {
+        let sidecars = self.lab.sites().iter().map(|node| self.sidecar_name(&node.site));
+        for name in sidecars.chain([CONTROLLER_CERTIFICATE.to_owned()]) {
+            certificates::make(&self.keys(), &name, good_for.unwrap_or(certificates::FOR_GOOD))?;
+        }
+        Ok(())
+    }
+
+    fn sidecar_name(&self, site: &str) -> String {
+        sidecar_certificate(&self.key, &site.into())
+    }
+
+    fn keys(&self) -> PathBuf {
+        self.dir.join("keys")
+    }
+
+    /// Writes each sidecar's configuration, keys and certificates.
+    pub(crate) fn plan_sidecars(&self, options: &StackOptions) -> Result<(), StackError> {
+        let keys = self.keys();
+        for node in self.lab.sites() {
+            let site = &node.site;
+            let own = certificates::make(&keys, &self.sidecar_name(site), certificates::FOR_GOOD)?;
+            let text = |value: &str| serde_json::Value::from(value).to_string();
+            let path = |path: &Path| text(&path.to_string_lossy());
+            let account = &self.lab.credentials().fence;
+            let configuration = [
+                format!("instance = {}\n", text(&format!("{}-{site}", Program::Sidecar))),
+                format!(
+                    "[kubernetes]\nkubeconfig = {}\nnamespace = {}\n",
+                    path(&self.sidecar_kubeconfig(site)?),
+                    text(&self.key.namespace)
+                ),
+                format!(
+                    "[admin]\naddress = \"127.0.0.1:0\"\n[log]\nformat = \"json\"\nfilter = {}\n",
+                    text(&options.log_filter)
+                ),
+                format!(
+                    "[mysql]\nuser = {}\npassword = {}\n",
+                    text(&account.user),
+                    text(&account.password)
+                ),
+                format!("[sidecar]\ngroup = {}\nsite = {}\n", text(&self.key.name), text(site)),
+                format!("host = {}\nport = {}\n", text(&node.host.to_string()), node.port),
+                format!("pid-file = {}\n", path(&node.socket.with_extension("pid"))),
+                format!("listen = {}\n", text(&format!("{}:{}", node.host, node.sidecar_port))),
+                format!(
+                    "certificate = {}\nkey = {}\nauthority = {}\n",
+                    path(&own.certificate),
+                    path(&own.key),
+                    path(&own.authority)
+                ),
+                format!("state-dir = {}\n", path(&self.dir.join(format!("sidecar-{site}")))),
+            ]
+            .concat();
+            let file = self.dir.join(lines::configuration_name(site));
+            files::write_private(&file, &configuration)?;
+            let mut arguments = vec!["--config".to_owned(), file.to_string_lossy().into_owned()];
+            let settings = options.settings.iter().filter(|(of, _, _)| *of == Program::Sidecar);
+            for (_, key, value) in settings {
+                arguments.extend(["--set".to_owned(), format!("{key}={value}")]);
+            }
+            let plan = Plan {
+                program: Program::Sidecar,
+                path: self.program_dir.join(Program::Sidecar.name()),
+                arguments,
+                environment: self.clock_of_site(options, site)?,
+                log: self.dir.join(format!("{}-{site}.log", Program::Sidecar)),
+            };
+            self.sidecar_slots().insert(site.clone(), Slot { plan, process: None });
+        }
+        Ok(())
+    }
+
+    /// The environment for a sidecar's private wall clock. Only the first site can have one.
+    fn clock_of_site(&self, options: &StackOptions, site: &str) -> Result<Vec<(String, String)>, StackError> {
+        let is_first = self.lab.sites().first().is_some_and(|first| first.site == site);
+        if options.clocks && is_first {
+            return Ok(self.lab.wall_clock(FIRST_SIDECAR)?.environment());
+        }
+        Ok(Vec::new())
+    }
+
+    /// The kubeconfig file for a site's sidecar.
+    fn sidecar_kubeconfig(&self, site: &str) -> Result<PathBuf, StackError> {
+        let original = self.lab.kubeconfig(Program::Sidecar.name())?;
+        if let Some(network) = &self.network {
+            return network.kubeconfig(&self.lab, &original, &self.dir);
+        }
+        match self.lines.as_ref().filter(|lines| lines.site() == site) {
+            Some(lines) => lines.kubeconfig(&self.lab, &original, &self.dir),
+            None => Ok(original),
+        }
+    }
+
+    /// Starts every sidecar and waits until its lease path is healthy. Returns `false` if there are no sidecars.
+    pub(crate) async fn start_sidecars(&self) -> Result<bool, StackError> {
+        let plans: Vec<(String, Plan)> = {
+            let slots = self.sidecar_slots();
+            slots
+                .iter()
+                .map(|(site, slot)| (site.clone(), slot.plan.clone()))
+                .collect()
+        };
+        let started = try_join_all(plans.into_iter().map(async |(site, plan)| {
+            let mut process = Process::start(&plan)?;
+            process.await_ready().await?;
+            Ok::<_, StackError>((site, process))
+        }))
+        .await?;
+        let mut slots = self.sidecar_slots();
+        for (site, process) in started {
+            if let Some(slot) = slots.get_mut(&site) {
+                slot.process = Some(process);
+            }
+        }
+        Ok(!slots.is_empty())
+    }
+
+    fn signal_sidecar(&self, site: &str, signal: Signal) -> Result<(), StackError> {
+        let slots = self.sidecar_slots();
+        let process = slots.get(site).and_then(|slot| slot.process.as_ref());
+        process.map(|process| process.signal(signal)).ok_or_else(not_running)
+    }
+
+    fn sidecar_slots(&self) -> MutexGuard<'_, BTreeMap<String, Slot>> {
+        self.sidecars.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn not_running() -> StackError {
+    StackError::State {
+        program: Program::Sidecar,
+        state: "is not running at that site",
+    }
+}

@@ -1,0 +1,253 @@
+//! Deployment holds and claims on real servers, through kubectl: which operations they block or defer, and how they
+//! end.
+
+use std::process::Output;
+use std::time::{Duration, Instant};
+
+use bloodraven_stack::{Asked, Stack, StackOptions};
+use bloodraven_types::enums::DeferReason;
+use bloodraven_types::group::ClaimKind;
+use bloodraven_types::{Group, Outcome, Phase, WaitReason};
+use kube::Api;
+use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
+
+use crate::sizes;
+use crate::support::{TestResult, event, eventually};
+
+const HOLD: [&str; 6] = ["--operation", "deploy", "--instance", "web", "--owner", "ci"];
+
+/// Runs the plugin with the RBAC permissions of `identity`.
+async fn plugin_as(stack: &Stack, identity: &str, arguments: &[&str]) -> TestResult<(Option<i32>, String)> {
+    let mut command = stack.kubectl_command()?;
+    command.env("KUBECONFIG", stack.lab().kubeconfig(identity)?);
+    let Output { status, stdout, stderr } = command
+        .args(["bloodraven", "--namespace", "default"])
+        .args(arguments)
+        .output()
+        .await?;
+    Ok((
+        status.code(),
+        String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned(),
+    ))
+}
+
+async fn claimant(stack: &Stack, arguments: &[&str]) -> TestResult<(Option<i32>, String)> {
+    plugin_as(stack, "bloodraven-claimant", arguments).await
+}
+
+async fn deployer(stack: &Stack, verb: &str, more: &[&str]) -> TestResult<(Option<i32>, String)> {
+    let arguments = [&[verb, "orders"], &HOLD[..], more].concat();
+    plugin_as(stack, "bloodraven-deployer", &arguments).await
+}
+
+/// Returns the name of the hold's Lease as kubectl prints it, or an empty string if the Lease does not exist.
+async fn lease(stack: &Stack) -> TestResult<String> {
+    let query = "get lease hold.deploy.web.orders --ignore-not-found -o name";
+    let output = stack.kubectl(query.split(' ')).await?;
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+pub(crate) async fn patch_status(stack: &Stack, status: serde_json::Value) -> TestResult {
+    let client = stack.lab().kube_client("admin").await?;
+    let resource = ApiResource::erase::<bloodraven_crd::MysqlFailoverGroup>(&());
+    let api: Api<DynamicObject> = Api::namespaced_with(client, "default", &resource);
+    let patch = Patch::Merge(serde_json::json!({ "status": status }));
+    api.patch_status("orders", &PatchParams::default(), &patch).await?;
+    Ok(())
+}
+
+/// Waits until a deployment may begin, and takes the hold.
+async fn hold_when_stable(stack: &Stack) -> TestResult {
+    eventually("a stable group", Duration::from_secs(30), async || {
+        let (code, said) = plugin_as(stack, "bloodraven-deployer", &["stability", "orders"]).await?;
+        (code == Some(0)).then_some(Some(())).ok_or(said.into())
+    })
+    .await?;
+    let (code, said) = deployer(stack, "hold", &["--ttl", "2m"]).await?;
+    assert_eq!(code, Some(0), "{said}");
+    Ok(())
+}
+
+async fn lease_is_gone(stack: &Stack, within: Duration) -> TestResult {
+    let gone = async || Ok(lease(stack).await?.is_empty().then_some(()));
+    eventually("the end of the hold", within, gone).await
+}
+
+fn deferred_by_hold(asked: &Asked, group: &Group) -> bool {
+    asked.run(group).is_some_and(|run| {
+        run.phase == Phase::Deferred && run.admission.defer_reason == Some(DeferReason::DeploymentHold)
+    })
+}
+
+async fn succeeds(stack: &Stack, asked: &Asked) -> TestResult<Group> {
+    let group = stack.wait_for_end(asked, Duration::from_secs(60)).await?;
+    let run = asked.run(&group).ok_or("no run")?;
+    let outcome = run.result.as_ref().map(|result| result.outcome);
+    assert_eq!(outcome, Some(Outcome::Succeeded), "{run:#?}");
+    Ok(group)
+}
+
+/// With only the `claimant` and `deployer` permissions and no controller running, a claim is exclusive and names its
+/// holder, only its owner can renew a hold, and claims and holds block the operations that conflict with them.
+/// spec: PF-CLM-01, PF-ADM-07, PF-OBS-07, PF-TOP-07
+#[tokio::test(flavor = "multi_thread")]
+async fn claims_and_holds_keep_each_other_out() -> TestResult {
+    let options = StackOptions {
+        programs: Vec::new(),
+        ..StackOptions::for_test("claims")
+    };
+    let stack = Stack::up(options).await?;
+    patch_status(&stack, serde_json::json!({ "activeSite": "iad" })).await?;
+
+    let (code, said) = claimant(&stack, &["claim", "orders", "--kind", "update", "--owner", "upgrader"]).await?;
+    assert_eq!(code, Some(0), "{said}");
+    let (code, said) = claimant(&stack, &["claim", "orders", "--kind", "restore", "--owner", "restorer"]).await?;
+    assert_eq!(code, Some(1), "{said}");
+    assert!(
+        said.contains("not claimed: upgrader holds the claim for Update since 20"),
+        "{said}"
+    );
+    let (code, said) = claimant(
+        &stack,
+        &["release", "orders", "--kind", "update", "--owner", "restorer"],
+    )
+    .await?;
+    assert_eq!(code, Some(1), "{said}");
+    assert!(said.contains("not released: upgrader holds the claim"), "{said}");
+    let (code, said) = deployer(&stack, "hold", &[]).await?;
+    assert_eq!(code, Some(1), "{said}");
+    assert!(said.contains("not held: the group is not stable (ClaimHeld)"), "{said}");
+    assert_eq!(lease(&stack).await?, "");
+    let (code, said) = claimant(
+        &stack,
+        &["release", "orders", "--kind", "update", "--owner", "upgrader"],
+    )
+    .await?;
+    assert_eq!(code, Some(0), "{said}");
+    let claim = stack.record().await?.status.claim.ok_or("no claim")?;
+    assert_eq!((claim.epoch.get(), claim.kind, claim.holder), (1, None, None));
+
+    for said_first in ["holding default/orders", "renewed the hold of default/orders"] {
+        let (code, said) = deployer(&stack, "hold", &["--ttl", "30s"]).await?;
+        assert_eq!(code, Some(0), "{said}");
+        assert!(said.starts_with(said_first), "{said}");
+    }
+    let (code, said) = plugin_as(
+        &stack,
+        "bloodraven-deployer",
+        &[
+            "hold",
+            "orders",
+            "--operation",
+            "deploy",
+            "--instance",
+            "web",
+            "--owner",
+            "another",
+        ],
+    )
+    .await?;
+    assert_eq!(code, Some(1), "{said}");
+    assert!(said.contains("is held by ci since 20"), "{said}");
+    for (kind, code) in [("update", 1), ("restore", 1), ("bootstrap", 0)] {
+        let (found, said) = claimant(&stack, &["claim", "orders", "--kind", kind, "--owner", "x"]).await?;
+        assert_eq!(found, Some(code), "{kind}: {said}");
+        assert!(code == 0 || said.contains("must wait for deployments"), "{said}");
+    }
+    let (code, said) = plugin_as(&stack, "bloodraven-deployer", &["stability", "orders", "-o", "json"]).await?;
+    assert_eq!(code, Some(1), "{said}");
+    let told: serde_json::Value = serde_json::from_str(&said)?;
+    assert_eq!(told["unstableReason"], "ClaimHeld");
+    assert_eq!(told["holds"][0]["instance"], "web");
+    claimant(&stack, &["release", "orders", "--kind", "bootstrap", "--owner", "x"]).await?;
+    let (code, said) = deployer(&stack, "unhold", &[]).await?;
+    assert_eq!(code, Some(0), "{said}");
+    let (code, said) = deployer(&stack, "unhold", &[]).await?;
+    assert_eq!(code, Some(1), "{said}");
+    let (code, said) = claimant(&stack, &["claim", "orders", "--kind", "emergency", "--owner", "x"]).await?;
+    assert_eq!(code, Some(64), "{said}");
+    stack.down().await?;
+    Ok(())
+}
+
+/// Requests complete after holds and claims end, and despite maximum-size inputs.
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_outlast_holds_and_floods() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("deployment")).await?;
+    a_deferred_run_starts_when_the_way_is_free(&stack).await?;
+    stack.settled().await?;
+    sizes::large_inputs_stay_within_the_memory_limit(&stack).await?;
+    stack.down().await?;
+    Ok(())
+}
+
+/// A waiting planned failover starts automatically when the hold is released or expires, or the claim expires; a
+/// topology change revokes a hold and emits an Event.
+/// spec: PF-ADM-07, PF-ADM-09, PF-CLM-01, PF-TOP-07, PF-OBS-07
+async fn a_deferred_run_starts_when_the_way_is_free(stack: &Stack) -> TestResult {
+    // Case 1: the hold is released.
+    hold_when_stable(stack).await?;
+    let asked = stack.annotate("pdx").await?;
+    let limit = Duration::from_secs(20);
+    let group = stack
+        .wait_until("the deferral", limit, |group| deferred_by_hold(&asked, group))
+        .await?;
+    let run = asked.run(&group).ok_or("no run")?;
+    assert!(
+        run.message.contains("\"deploy\"") && run.message.contains("\"web\""),
+        "{}",
+        run.message
+    );
+    assert!(run.admission.retry_time.is_some());
+    let (code, said) = deployer(stack, "hold", &["--ttl", "2m"]).await?;
+    assert_eq!(
+        code,
+        Some(0),
+        "a deferred run owns nothing and a hold is renewed beside it: {said}"
+    );
+    let lifted = Instant::now();
+    let (code, said) = deployer(stack, "unhold", &[]).await?;
+    assert_eq!(code, Some(0), "{said}");
+    let group = succeeds(stack, &asked).await?;
+    println!("succeeded {:?} after the hold was lifted", lifted.elapsed());
+    assert!(lifted.elapsed() < Duration::from_secs(20), "{:?}", lifted.elapsed());
+    assert_eq!(group.status.topology_generation, 1);
+
+    // Case 2: the hold is renewed with a short TTL and then expires.
+    hold_when_stable(stack).await?;
+    let asked = stack.annotate("iad").await?;
+    stack
+        .wait_until("the deferral", limit, |group| deferred_by_hold(&asked, group))
+        .await?;
+    let (code, said) = deployer(stack, "hold", &["--ttl", "5s"]).await?;
+    assert_eq!(code, Some(0), "{said}");
+    lease_is_gone(stack, Duration::from_secs(15)).await?;
+    succeeds(stack, &asked).await?;
+
+    // Case 3: another claimant holds the claim.
+    let claim = ["claim", "orders", "--kind", "update", "--owner", "upgrader", "--ttl"];
+    let (code, said) = claimant(stack, &[&claim[..], &["10m"]].concat()).await?;
+    assert_eq!(code, Some(0), "{said}");
+    let asked = stack.annotate("pdx").await?;
+    stack
+        .wait_until("the wait", limit, |group| {
+            let reason = asked.run(group).and_then(|run| run.admission.wait_reason);
+            reason == Some(WaitReason::UpdateInFlight)
+        })
+        .await?;
+    let kind = stack.record().await?.status.claim.and_then(|claim| claim.kind);
+    assert_eq!(kind, Some(ClaimKind::Update));
+    // Renew the claim with a short TTL and let it expire.
+    let (code, said) = claimant(stack, &[&claim[..], &["3s"]].concat()).await?;
+    assert_eq!(code, Some(0), "{said}");
+    succeeds(stack, &asked).await?;
+
+    // Case 4: a topology change revokes the hold.
+    hold_when_stable(stack).await?;
+    patch_status(stack, serde_json::json!({ "topologyGeneration": 9 })).await?;
+    lease_is_gone(stack, Duration::from_secs(15)).await?;
+    let (code, said) = deployer(stack, "unhold", &[]).await?;
+    assert_eq!(code, Some(1), "{said}");
+    event(stack, "DeploymentLeaseRevoked", "").await?;
+    Ok(())
+}

@@ -1,0 +1,169 @@
+//! The primary's mysqld is killed.
+
+use std::time::Duration;
+
+use bloodraven_stack::lab::ProcessName;
+use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_types::emergency::StopProof;
+use bloodraven_types::enums::{ConvergenceState, EmergencyCause};
+use bloodraven_types::{Group, SiteState};
+
+use mysql_async::prelude::Queryable as _;
+
+use crate::emergency::scene::{
+    COPY, FIRST, SECOND, Scene, TestResult, executed, is_writable, lost_no_more_than_diverged, one_writer,
+    outage_within, tell,
+};
+use crate::support::event;
+
+/// Maximum write outage.
+const BOUND: Duration = Duration::from_secs(6);
+/// Minimum number of writes that the candidate misses.
+const MISSED: u64 = 100;
+/// Timeout for the replicas and the publisher to converge on the new primary.
+const FOLLOW: Duration = Duration::from_secs(30);
+
+/// When mysqld dies under load, its sidecar releases the lease and the other candidate takes over within six seconds.
+/// The status, metrics, Events, labels, DNS record and replica all reflect the new primary, and the old primary comes
+/// back read-only.
+/// spec: PF-TOP-01, PF-OBS-03, X-LEASE-01, SB-01. report: B40, B68, B70
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_primary_is_replaced() -> TestResult {
+    let mut scene = Scene::set(StackOptions::for_test("killed").with_defaults()).await?;
+    scene.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
+    let run = scene.promoted().await?;
+    assert_eq!(run.cause, EmergencyCause::PrimaryGone, "{run:#?}");
+    assert_eq!(run.source_site.as_ref().map(|site| site.as_str()), Some(FIRST));
+    assert_eq!(run.target_site.as_ref().map(|site| site.as_str()), Some(SECOND));
+    let proof = run.lease.as_ref().and_then(|lease| lease.proof.clone());
+    assert_eq!(proof, Some(StopProof::LeaseReleased), "{run:#?}");
+    recorded(&scene.stack).await?;
+    follows(&scene.stack, COPY).await?;
+
+    scene.stack.lab().start(&ProcessName::mysql(FIRST)).await?;
+    let seen = |group: &Group| state(group, FIRST) == Some(SiteState::ReadOnly);
+    scene
+        .stack
+        .wait_until("the old primary read-only", FOLLOW, seen)
+        .await?;
+    assert!(!is_writable(&scene.stack, FIRST).await?);
+    let (stack, report) = scene.judged(SECOND, &[COPY]).await?;
+    tell("mysqld SIGKILL", &run, &report);
+    one_writer(&report);
+    outage_within(&report, BOUND);
+    lost_no_more_than_diverged(&stack, &report, FIRST, SECOND).await?;
+    stack.down().await?;
+    Ok(())
+}
+
+/// A lagging candidate fetches the dead primary's last writes from the non-promotable site before it is promoted.
+/// spec: PF-TOP-01. report: B40
+#[tokio::test(flavor = "multi_thread")]
+async fn what_only_a_copy_has_survives() -> TestResult {
+    let mut scene = Scene::set(StackOptions::for_test("killed-behind").with_defaults()).await?;
+    // The topology manager would restart the receiver thread.
+    let manager = scene.stack.leader(Program::TopologyManager).await?;
+    scene.stack.pause_replica(manager)?;
+    let mut session = scene.stack.lab().mysql(SECOND).await?;
+    session.query_drop("STOP REPLICA IO_THREAD").await?;
+    let behind = executed(&scene.stack, SECOND).await?;
+    scene.stack.wait_for_writes(&scene.ledger, MISSED, FOLLOW).await?;
+    scene.stack.await_followers(FIRST, &[COPY], FOLLOW).await?;
+    scene.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
+    let kept = executed(&scene.stack, COPY).await?;
+    assert!(
+        kept.subtract(&behind).count() >= u128::from(MISSED / 2),
+        "{kept} {behind}"
+    );
+    scene.stack.resume_replica(manager)?;
+
+    let run = scene.promoted().await?;
+    let from = run.relay.as_ref().and_then(|relay| relay.from_site.clone());
+    assert_eq!(from.as_ref().map(|site| site.as_str()), Some(COPY), "{run:#?}");
+    assert_eq!(run.left_behind, None);
+    assert!(executed(&scene.stack, SECOND).await?.contains(&kept));
+    let (stack, report) = scene.judged(SECOND, &[COPY]).await?;
+    tell("mysqld SIGKILL beside a candidate that is behind", &run, &report);
+    one_writer(&report);
+    outage_within(&report, BOUND);
+    stack.down().await?;
+    Ok(())
+}
+
+fn state(group: &Group, site: &str) -> Option<SiteState> {
+    let known = group.status.sites.iter().find(|known| known.name == site);
+    known.map(|known| known.state)
+}
+
+/// Checks that the status, metrics, Events, DNS record and Service all reflect the new primary.
+async fn recorded(stack: &Stack) -> TestResult {
+    let named = |group: &Group| {
+        group
+            .status
+            .active_site
+            .as_ref()
+            .is_some_and(|site| site.as_str() == SECOND)
+    };
+    let group = stack.wait_until("the new active site", FOLLOW, named).await?;
+    let last = group.status.last_failover.clone().ok_or("no lastFailover")?;
+    assert_eq!(last.target.as_str(), SECOND);
+    let watermark = last.promotion_gtid_executed.ok_or("no promotionGtidExecuted")?;
+    assert!(watermark.contains(':'), "{watermark}");
+    assert!(
+        group.status.claim.as_ref().is_some_and(|claim| claim.kind.is_none()),
+        "{:?}",
+        group.status.claim
+    );
+
+    let target = ("target_site", SECOND);
+    for (metric, labels) in [
+        ("bloodraven_failovers_total", &[target][..]),
+        (
+            "bloodraven_emergency_failovers_total",
+            &[target, ("result", "promoted")],
+        ),
+    ] {
+        stack.counts(Program::StatusWriter, metric, labels, 1).await?;
+    }
+    for reason in ["EmergencyFailoverStarted", "FailoverExecuted"] {
+        event(stack, reason, "").await?;
+    }
+    let records = stack
+        .kubectl([
+            "get",
+            "dnsendpoints",
+            "-o",
+            "jsonpath={.items[*].spec.endpoints[*].targets}",
+        ])
+        .await?;
+    let records = String::from_utf8(records.stdout)?;
+    let address = group
+        .site(&last.target)
+        .and_then(|site| site.lb_ip.clone())
+        .ok_or("no lbIP")?;
+    assert!(records.contains(&address), "{address} in {records}");
+    let own = stack.lab().site(SECOND)?.address();
+    assert_eq!(
+        stack.proxy().target(),
+        Some(own),
+        "the Service leads to the new primary"
+    );
+    Ok(())
+}
+
+/// Waits until `site` replicates from the new primary.
+async fn follows(stack: &Stack, site: &str) -> TestResult {
+    let at_new = format!(":{}", stack.lab().site(SECOND)?.port);
+    let converged = |group: &Group| {
+        let known = group.status.sites.iter().find(|known| known.name == site);
+        known.is_some_and(|known| {
+            known.replicating
+                && known.source_convergence_state == Some(ConvergenceState::Converged)
+                && known.source_host.as_ref().is_some_and(|host| host.ends_with(&at_new))
+        })
+    };
+    stack
+        .wait_until("the follower at the new primary", FOLLOW, converged)
+        .await?;
+    Ok(())
+}

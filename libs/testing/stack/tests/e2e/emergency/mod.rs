@@ -1,0 +1,15 @@
+//! Emergency failovers on real servers with default settings, verified by the ledger. The scenarios cover a killed or
+//! partitioned primary, a dead, paused or missing sidecar, a cache, and outages of the API server or the bus.
+//!
+//! ```text
+//! settled ─► writers ─► fault ─► status.emergency completes ─► writes resume ─► ledger verdict
+//! ```
+
+mod cache;
+mod clocks;
+mod cut;
+mod killed;
+mod outages;
+mod scene;
+mod semi_sync;
+mod sidecars;

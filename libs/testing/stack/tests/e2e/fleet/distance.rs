@@ -1,0 +1,140 @@
+//! Sites that are far from the controllers, and an API server that takes seconds.
+
+use std::time::Duration;
+
+use bloodraven_stack::Stack;
+use bloodraven_stack::lab::{HttpFault, HttpRule, RuleHandle};
+use bloodraven_types::{Group, Outcome};
+use mysql_async::prelude::Queryable as _;
+
+use crate::fleet::scene::*;
+use crate::support::{ask, ask_before_fence, end, end_of};
+
+/// Half of a round trip of 70 ms.
+const ONE_WAY: Duration = Duration::from_millis(35);
+const IDLE_SESSIONS: u32 = 100;
+/// How long a failover may take when every request takes seconds.
+const SLOW_RUN: Duration = Duration::from_secs(420);
+
+/// The session that holds the sidecar's lock on the first site.
+async fn sidecar_session(stack: &Stack) -> TestResult<u64> {
+    let mut root = stack.lab().mysql(IAD).await?;
+    let session: Option<Option<u64>> = root.query_first("SELECT IS_USED_LOCK('bloodraven.lease')").await?;
+    root.disconnect().await?;
+    Ok(session.flatten().ok_or("no sidecar holds the lock")?)
+}
+
+/// Across 70 ms the drain spares the sidecar, kills 100 idle sessions at once, and does not wait for a client that
+/// keeps reconnecting.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_drain_does_not_depend_on_the_sessions() -> TestResult {
+    let stack = start(options("far-drain").with_network()).await?;
+    let mut idle = Vec::new();
+    for _ in 0..IDLE_SESSIONS {
+        idle.push(application(&stack, IAD).await?);
+    }
+    let sidecar = sidecar_session(&stack).await?;
+    let _far = stack.network()?.delay_sites(ONE_WAY);
+    let reconnects = async {
+        loop {
+            if let Ok(mut session) = application(&stack, IAD).await {
+                while is_open(&mut session).await {
+                    tokio::time::sleep(ONE_WAY).await;
+                }
+            }
+        }
+    };
+    let ended = tokio::select! { ended = ask(&stack, PDX) => ended?, () = reconnects => unreachable!() };
+
+    assert_eq!(end(&ended), Some((Outcome::Succeeded, None)), "{ended:#?}");
+    let drain = ended.drain.ok_or("no drain")?;
+    assert_eq!(
+        drain.remaining_connections,
+        Some(0),
+        "the drain ended before its timeout"
+    );
+    for session in &mut idle {
+        assert!(!is_open(session).await);
+    }
+    assert_eq!(sidecar_session(&stack).await?, sidecar);
+    Ok(())
+}
+
+/// An idle session that the controllers may not kill does not hold up the next planned failover.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_protected_session_does_not_delay_the_next_failover() -> TestResult {
+    let stack = start(options("idle-root").with_spec("connectionDrainTimeout", "10m".into())).await?;
+    let mut root = stack.lab().mysql(IAD).await?;
+    moves_to(&stack, PDX).await?;
+    site_is(&stack, IAD, "replicating", |status| status.replicating).await?;
+    moves_to(&stack, IAD).await?;
+    assert!(is_open(&mut root).await);
+    Ok(())
+}
+
+fn slow_down(stack: &Stack, methods: &[&str], latency: Duration) -> TestResult<Vec<RuleHandle>> {
+    let proxy = stack.api_faults()?;
+    Ok(methods
+        .iter()
+        .map(|method| proxy.rule(HttpRule::new(HttpFault::Delay(latency)).method(method)))
+        .collect())
+}
+
+const WRITES: [&str; 3] = ["PUT", "PATCH", "POST"];
+
+/// A planned failover succeeds when writes take 0.6 s, is refused before the fence when they take 2 s, and still ends
+/// with a writer when they become that slow after admission.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_planned_failover_copes_with_a_slow_api_server() -> TestResult {
+    let stack = start(options("slow-api").with_api_faults().with_gates()).await?;
+    let slow = slow_down(&stack, &WRITES, Duration::from_millis(600))?;
+    moves_to(&stack, PDX).await?;
+    drop(slow);
+    stack.settled().await?;
+
+    let slow = slow_down(&stack, &WRITES, Duration::from_secs(2))?;
+    let asked = stack.annotate(IAD).await?;
+    let is_named = |group: &Group| {
+        asked.run(group).is_some_and(|run| {
+            run.admission
+                .wait_detail
+                .as_ref()
+                .is_some_and(|detail| detail.contains("API server"))
+        })
+    };
+    stack
+        .wait_until("the wait for the API server", PATIENCE, is_named)
+        .await?;
+    drop(slow);
+    assert_eq!(
+        end(&end_of(&stack, &asked, PATIENCE).await?),
+        Some((Outcome::Succeeded, None))
+    );
+    crate::support::is_active(&stack, IAD).await?;
+    stack.settled().await?;
+
+    let (asked, fence) = ask_before_fence(&stack, PDX).await?;
+    let _slow = slow_down(&stack, &WRITES, Duration::from_millis(1_500))?;
+    drop(fence);
+    assert_eq!(
+        end(&end_of(&stack, &asked, SLOW_RUN).await?),
+        Some((Outcome::Succeeded, None))
+    );
+    commits(&stack, PDX).await
+}
+
+/// An emergency failover ends when every request to the API server takes 3 s.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_emergency_copes_with_a_slow_api_server() -> TestResult {
+    let stack = start(
+        bloodraven_stack::StackOptions::for_test("slow-emergency")
+            .with_defaults()
+            .with_api_faults(),
+    )
+    .await?;
+    let _slow = slow_down(&stack, &["GET", "PUT", "PATCH", "POST"], Duration::from_secs(3))?;
+    stack.lab().kill(&mysqld(IAD)).await?;
+
+    stack.wait_for_emergency(None, SLOW_RUN).await?;
+    commits(&stack, PDX).await
+}

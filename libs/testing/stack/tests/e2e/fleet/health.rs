@@ -1,0 +1,166 @@
+//! `Ready` means that a commit succeeds, and a replica that receives nothing is behind.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use bloodraven_stack::{Program, Stack};
+use bloodraven_types::enums::EmergencyWaitReason;
+use mysql_async::prelude::Queryable as _;
+use serde_json::json;
+
+use crate::fleet::scene::*;
+use crate::support::writable_sites;
+
+/// A small file system, unmounted when it is dropped.
+struct Volume(tempfile::TempDir);
+
+impl Volume {
+    /// Returns `None` without the privilege to mount.
+    fn mount() -> TestResult<Option<Self>> {
+        let directory = tempfile::tempdir()?;
+        let mounted = Command::new("mount")
+            .args(["-t", "tmpfs", "-o", "size=4m,mode=777", "none"])
+            .arg(directory.path())
+            .output()?;
+        Ok(mounted.status.success().then_some(Self(directory)))
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+}
+
+impl Drop for Volume {
+    fn drop(&mut self) {
+        drop(Command::new("umount").arg("--lazy").arg(self.0.path()).status());
+    }
+}
+
+/// A full disk under the primary's binary log is reported, and an emergency failover moves the role.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_disk_is_reported_and_failed_over() -> TestResult {
+    let Some(volume) = Volume::mount()? else {
+        println!("skipped: mounting a small file system needs root");
+        return Ok(());
+    };
+    let stack = Box::pin(Stack::lay(options("disk-full"))).await?;
+    let configuration = &stack.lab().site(IAD)?.config_file;
+    stack.lab().stop(&mysqld(IAD)).await?;
+    std::fs::write(
+        configuration,
+        format!(
+            "{}\nlog_bin={}\n",
+            std::fs::read_to_string(configuration)?,
+            volume.path("binlog").display()
+        ),
+    )?;
+    stack.lab().start(&mysqld(IAD)).await?;
+    stack.begin().await?;
+    prepare(&stack).await?;
+    insert(&stack, IAD, 20).await?;
+
+    assert!(std::fs::write(volume.path("filler"), vec![0; 8 << 20]).is_err());
+    let mut session = application(&stack, IAD).await?;
+    let large = "INSERT INTO app.orders (n) WITH RECURSIVE s (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < 900) SELECT n FROM s";
+    let hanging = tokio::spawn(async move { session.query_drop(large).await });
+    condition_is(&stack, "Ready", "False", "CommitsBlocked").await?;
+    event(&stack, "NoPrimaryDetected", "disk is full").await?;
+
+    assert!(is_promoted(&stack, PDX).await?.commits_blocked);
+    assert!(hanging.await?.is_err());
+    assert_eq!(rows(&stack, PDX).await?, 20);
+    Ok(())
+}
+
+/// When only the replication links of a SemiSync primary are cut, the two other sites continue together and lose
+/// nothing.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_primary_without_acknowledgements_is_failed_over() -> TestResult {
+    let stack = start(options("no-acks").with_semi_sync().with_network()).await?;
+    insert(&stack, IAD, 20).await?;
+    let _cut = stack.network()?.cut_replicas_of(IAD);
+    let hanging = insert_in_background(&stack, IAD).await?;
+
+    condition_is(&stack, "Ready", "False", "CommitsBlocked").await?;
+    is_promoted(&stack, PDX).await?;
+    assert!(hanging.await?.is_err());
+    assert_eq!(rows(&stack, PDX).await?, 20);
+    assert_eq!(writable_sites(&stack).await?, [PDX]);
+    Ok(())
+}
+
+/// A commit that the replicas received before they began to acknowledge returns without another write, and without a
+/// failover.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_that_the_replicas_have_is_released() -> TestResult {
+    let stack = start(options("missed-ack").with_semi_sync()).await?;
+    stack.stop(Program::TopologyManager).await?;
+    for site in [PDX, ORD] {
+        reconfigure(&stack, site, "SET GLOBAL rpl_semi_sync_replica_enabled = OFF").await?;
+    }
+    let waiting = insert_in_background(&stack, IAD).await?;
+    for site in [PDX, ORD] {
+        eventually("the row on the replica", SOON, async || {
+            Ok((rows(&stack, site).await? == 1).then_some(()))
+        })
+        .await?;
+    }
+    assert!(!waiting.is_finished());
+
+    stack.start(Program::TopologyManager).await?;
+    tokio::time::timeout(SOON, waiting).await???;
+    assert_eq!(stack.record().await?.status.emergency, None);
+    Ok(())
+}
+
+/// Locks the replicas out, writes 100 rows that they never receive, and kills the primary once the status shows their
+/// lag.
+async fn lose_unreplicated_rows(stack: &Stack) -> TestResult {
+    let user = &stack.lab().credentials().replication.user;
+    as_root(
+        stack,
+        IAD,
+        &[
+            "SET SESSION sql_log_bin = 0",
+            &format!("ALTER USER '{user}'@'%' ACCOUNT LOCK"),
+        ],
+    )
+    .await?;
+    for site in [PDX, ORD] {
+        until_done(stack, site, &["STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD"]).await?;
+    }
+    insert(stack, IAD, 100).await?;
+    site_is(stack, PDX, "lagging", |status| status.seconds_behind_source >= Some(3)).await?;
+    Ok(stack.lab().kill(&mysqld(IAD)).await?)
+}
+
+/// A replica that receives nothing shows a lag, and the emergency failover reports the transactions that it loses.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_emergency_reports_what_is_known_to_be_lost() -> TestResult {
+    let stack = start(options("known-loss")).await?;
+    lose_unreplicated_rows(&stack).await?;
+
+    let emergency = is_promoted(&stack, PDX).await?;
+    let lost = format!("{}:2-101", stack.lab().site(IAD)?.server_uuid);
+    assert_eq!(
+        (emergency.lost_transaction_count, emergency.lost_gtid.as_ref()),
+        (Some(100), Some(&lost))
+    );
+    event(&stack, "DataLossDetected", &format!("100 transactions ({lost})"))
+        .await
+        .map(drop)
+}
+
+/// A candidate that is further behind than `maxDataLossSeconds` is promoted only by `choose`.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_emergency_waits_when_the_loss_exceeds_the_limit() -> TestResult {
+    let stack = start(options("loss-limit").with_spec("replication", json!({ "maxDataLossSeconds": 1 }))).await?;
+    lose_unreplicated_rows(&stack).await?;
+
+    emergency_waits(&stack, EmergencyWaitReason::IncomparableCandidates, "100 transactions").await?;
+    let (_, question) = plugin(&stack, &["choose", "orders", PDX]).await?;
+    assert!(question.contains("100 transactions"), "{question}");
+    run(&stack, "choose orders pdx --accept-loss").await?;
+    assert_eq!(is_promoted(&stack, PDX).await?.lost_transaction_count, Some(100));
+    Ok(())
+}

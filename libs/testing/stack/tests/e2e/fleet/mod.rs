@@ -1,0 +1,10 @@
+//! Production conditions that a clean lab lacks: filters, resets, delayed replicas, dumps, full disks, network latency
+//! and a slow API server.
+
+mod acknowledgers;
+mod distance;
+mod fitness;
+mod health;
+mod manual_work;
+mod scene;
+mod waits;

@@ -1,0 +1,332 @@
+//! One cell of the kill matrix: a binary, a kill point and a downtime.
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use bloodraven_stack::ledger_report::{MonotonicTime as Instance, Report, Running};
+use bloodraven_stack::{Program, Stack};
+use bloodraven_types::{Outcome, Phase, RunId};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::kill::moment::KillPoint;
+use crate::kill::scene::{Failure, Scene, failure, lose_quorum, regain_quorum};
+use crate::support::eventually;
+
+/// How long a run may take once its binary is back.
+const END_BUDGET: Duration = Duration::from_secs(60);
+/// Timeout for writes to resume after the run.
+const WRITES_BUDGET: Duration = Duration::from_secs(20);
+/// Timeout for the binaries to recreate a deleted stream.
+const STREAM_BUDGET: Duration = Duration::from_secs(20);
+/// Timeout for one request to the bus.
+const ANSWER_BUDGET: Duration = Duration::from_secs(1);
+/// The JetStream error for a stream that does not exist.
+const NO_SUCH_STREAM: &str = "\"err_code\":10059";
+/// The JetStream API subject that deletes the stream.
+const DELETE_STREAM: &str = "$JS.API.STREAM.DELETE.BLOODRAVEN_RUNS";
+/// The JetStream API subject that describes the stream.
+const STREAM_INFO: &str = "$JS.API.STREAM.INFO.BLOODRAVEN_RUNS";
+/// Number of log lines printed when a cell fails.
+const SHOWN_LINES: usize = 150;
+
+/// A binary, a kill point and a downtime.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cell {
+    program: Option<Program>,
+    moment: KillPoint,
+    pause: Duration,
+    /// Whether two of the three NATS servers are down during the run. The stream then stores nothing, and every message
+    /// is resent.
+    without_quorum: bool,
+    /// The fault injected into the binary or the bus.
+    harm: Fault,
+}
+
+/// The fault injected at the kill point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    /// The binary is killed (`SIGKILL`) and started again.
+    Kill,
+    /// The binary is frozen (`SIGSTOP`) and resumed (`SIGCONT`) with its stale state.
+    Freeze,
+    /// The stream is deleted, with every message and consumer in it.
+    DeleteStream,
+}
+
+/// The result of a cell.
+#[derive(Clone, Debug)]
+pub(crate) struct Played {
+    cell: Cell,
+    /// The id of the run.
+    pub(crate) run_id: RunId,
+    outcome: Outcome,
+    /// The record's phase when the binary was dead.
+    phase: Option<Phase>,
+    /// Time from the fault to the end of the run.
+    to_end: Duration,
+    /// How long the binary took to be ready once it was started.
+    start: Duration,
+    from: Instance,
+    to: Instance,
+}
+
+impl Cell {
+    /// Creates a cell that kills `program` for `pause`. Without a program, the run is undisturbed.
+    pub(crate) const fn new(program: Option<Program>, moment: KillPoint, pause: Duration) -> Self {
+        Self {
+            program,
+            moment,
+            pause,
+            without_quorum: false,
+            harm: Fault::Kill,
+        }
+    }
+
+    /// Freezes the binary instead of killing it.
+    pub(crate) const fn frozen(self) -> Self {
+        Self {
+            harm: Fault::Freeze,
+            ..self
+        }
+    }
+
+    /// Whether the binary is frozen.
+    pub(crate) fn is_frozen(self) -> bool {
+        self.harm == Fault::Freeze
+    }
+
+    /// Creates a cell that deletes the stream at `moment` while every binary keeps running.
+    pub(crate) const fn deleted_stream(moment: KillPoint) -> Self {
+        Self {
+            harm: Fault::DeleteStream,
+            ..Self::new(None, moment, Duration::ZERO)
+        }
+    }
+
+    /// Runs the cell while the bus has no quorum.
+    pub(crate) const fn without_quorum(self) -> Self {
+        Self {
+            without_quorum: true,
+            ..self
+        }
+    }
+
+    /// Runs the cell and checks its outcome.
+    pub(crate) async fn play(self, scene: &Scene<'_>, ledger: &Running) -> Result<Played, Failure> {
+        let stack = scene.stack;
+        if self.without_quorum {
+            lose_quorum(stack).await?;
+        }
+        if self.harm == Fault::DeleteStream {
+            await_stream(stack).await?;
+        }
+        let from = ledger.now();
+        let (asked, hold) = self.moment.reach(scene).await?;
+        let dead = Instant::now();
+        let mut phase = None;
+        if self.harm == Fault::DeleteStream {
+            delete_stream(stack).await?;
+            phase = stack.record().await?.run().map(|run| run.phase);
+        }
+        if let Some(program) = self.program {
+            match self.harm {
+                Fault::Freeze => stack.pause(program)?,
+                Fault::Kill | Fault::DeleteStream => kill_at_once(stack, program).await?,
+            }
+            phase = stack.record().await?.run().map(|run| run.phase);
+            self.check_phase(phase)?;
+        }
+        hold.release(stack).await?;
+        if self.moment == KillPoint::Asking {
+            self.moment.ask(scene).await?;
+        }
+        let (start, end) = tokio::join!(self.start(stack), stack.wait_for_end(&asked, self.pause + END_BUDGET));
+        let (start, group, to_end) = (start?, end?, dead.elapsed());
+        let run = asked.run(&group).ok_or("there is no run")?;
+        if self.harm == Fault::Freeze {
+            scene.check_legal_end(run).await?;
+        } else {
+            scene.check_end(run, self.moment.outcome()).await?;
+        }
+        let outcome = run.result.as_ref().map(|result| result.outcome).ok_or("no result")?;
+        await_writes(ledger).await?;
+        if self.without_quorum {
+            regain_quorum(stack).await?;
+        }
+        Ok(Played {
+            cell: self,
+            run_id: run.run_id,
+            outcome,
+            phase,
+            to_end,
+            start,
+            from,
+            to: ledger.now(),
+        })
+    }
+
+    /// Checks that the kill happened in the intended phase. A run cannot be held in `Publishing`, so it may have
+    /// advanced.
+    fn check_phase(self, phase: Option<Phase>) -> Result<(), Failure> {
+        let wanted = self.moment.phase();
+        let moved_on = wanted == Some(Phase::Publishing) && phase == Some(Phase::Succeeded);
+        if wanted.is_none() || phase == wanted || moved_on {
+            return Ok(());
+        }
+        Err(failure(format!("the record was in {phase:?} when the binary was dead")))
+    }
+
+    /// Restarts or resumes the binary and returns how long that took.
+    async fn start(self, stack: &Stack) -> Result<Duration, Failure> {
+        let Some(program) = self.program else {
+            return Ok(Duration::ZERO);
+        };
+        tokio::time::sleep(self.pause).await;
+        let started = Instant::now();
+        if self.harm == Fault::Freeze {
+            stack.resume(program)?;
+        } else {
+            stack.start(program).await?;
+        }
+        Ok(started.elapsed())
+    }
+}
+
+impl Played {
+    /// Whether the kill hit its kill point. Only the status writer must be caught in `Publishing`; for the other
+    /// binaries the neighbouring points are equivalent.
+    pub(crate) fn hit(&self) -> bool {
+        let caught = self.phase == self.cell.moment.phase();
+        caught || self.cell.moment != KillPoint::Publishing || self.cell.program != Some(Program::StatusWriter)
+    }
+
+    /// Whether the stream was deleted during the run.
+    pub(crate) fn lost_its_story(&self) -> bool {
+        self.cell.harm == Fault::DeleteStream
+    }
+
+    /// Whether the bus had no quorum during the run.
+    pub(crate) const fn is_without_quorum(&self) -> bool {
+        self.cell.without_quorum
+    }
+}
+
+impl fmt::Display for Cell {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let program = self.program.map_or("no program", Program::name);
+        let program = program.trim_start_matches("bloodraven-");
+        write!(formatter, "{program:<18} {:<14}", self.moment.to_string())?;
+        if self.pause.is_zero() {
+            write!(formatter, "at once")?;
+        } else {
+            write!(formatter, "{:>5.1?}  ", self.pause)?;
+        }
+        let kind = match (self.without_quorum, self.harm) {
+            (true, _) => "no quorum",
+            (false, Fault::Freeze) => "frozen",
+            (false, Fault::DeleteStream) => "deleted",
+            (false, Fault::Kill) => "",
+        };
+        write!(formatter, " {kind:<9}")
+    }
+}
+
+impl fmt::Display for Played {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let phase = self.phase.map_or_else(|| "-".to_owned(), |phase| phase.to_string());
+        write!(
+            formatter,
+            "{} {phase:<14} {:<10} start {:>5} ms, end after {:>5} ms",
+            self.cell,
+            self.outcome.to_string(),
+            self.start.as_millis(),
+            self.to_end.as_millis(),
+        )
+    }
+}
+
+/// Sends `SIGKILL` before the slower cleanup, so that the kill hits its kill point.
+async fn kill_at_once(stack: &Stack, program: Program) -> Result<(), Failure> {
+    for pid in stack.pids(program) {
+        kill(Pid::from_raw(i32::try_from(pid)?), Signal::SIGKILL)?;
+    }
+    Ok(stack.kill(program).await?)
+}
+
+/// Waits until the stream exists. The previous cell may have deleted it.
+async fn await_stream(stack: &Stack) -> Result<(), Failure> {
+    eventually("a stream", STREAM_BUDGET, async || {
+        let answer = ask_bus(stack, STREAM_INFO).await?.ok_or("no answer")?;
+        (!answer.contains("\"error\":"))
+            .then_some(Some(()))
+            .ok_or(answer.into())
+    })
+    .await
+}
+
+/// Deletes the stream through the JetStream API, as an administrator might by mistake.
+async fn delete_stream(stack: &Stack) -> Result<(), Failure> {
+    let started = Instant::now();
+    let mut unheard = false;
+    loop {
+        let answer = ask_bus(stack, DELETE_STREAM).await?;
+        match &answer {
+            Some(answer) if answer.contains("\"success\":true") => return Ok(()),
+            // The previous request succeeded, but its reply was lost.
+            Some(answer) if unheard && answer.contains(NO_SUCH_STREAM) => return Ok(()),
+            Some(_) => return Err(failure(format!("the stream was not deleted: {answer:?}"))),
+            None => unheard = true,
+        }
+        if started.elapsed() > STREAM_BUDGET {
+            return Err(failure("no NATS server answered that the stream was deleted"));
+        }
+    }
+}
+
+/// Sends one request to the bus. Returns `None` on a timeout, as during a stream leader election; the caller retries.
+async fn ask_bus(stack: &Stack, subject: &'static str) -> Result<Option<String>, Failure> {
+    let question = stack.bus().client().request(subject, Vec::new().into());
+    match tokio::time::timeout(ANSWER_BUDGET, question).await {
+        Ok(answer) => Ok(Some(String::from_utf8_lossy(&answer?.payload).into_owned())),
+        Err(_) => Ok(None),
+    }
+}
+
+/// Waits until another write is acknowledged.
+async fn await_writes(ledger: &Running) -> Result<(), Failure> {
+    let before = ledger.acknowledged();
+    let more = async || Ok((ledger.acknowledged() > before).then_some(()));
+    eventually("a write after the run", WRITES_BUDGET, more).await
+}
+
+/// Prints the duration and write outage of each cell.
+pub(crate) fn print_table(played: &[Played], report: &Report) {
+    println!(
+        "\n    binary             moment        back    bus       phase          outcome      start ms  end ms  outage ms"
+    );
+    for cell in played {
+        let outage = report
+            .outage_between(cell.from, cell.to)
+            .map_or(0.0, |outage| outage.ms);
+        let phase = cell.phase.map_or_else(|| "-".to_owned(), |phase| phase.to_string());
+        println!(
+            "    {} {phase:<14} {:<12} {:>8} {:>7} {outage:>10.0}",
+            cell.cell,
+            cell.outcome.to_string(),
+            cell.start.as_millis(),
+            cell.to_end.as_millis(),
+        );
+    }
+    println!("\n{report}");
+}
+
+/// Prints the latest log lines of all binaries in chronological order.
+pub(crate) fn print_logs(stack: &Stack) {
+    let mut lines: Vec<_> = Program::ALL.iter().flat_map(|program| stack.logs(*program)).collect();
+    lines.sort_by(|one, other| one.time.cmp(&other.time));
+    let first = lines.len().saturating_sub(SHOWN_LINES);
+    for line in lines.iter().skip(first) {
+        println!("{line}");
+    }
+}

@@ -1,0 +1,188 @@
+//! Killing and restarting any one binary in any phase does not change the outcome of the run.
+//!
+//! ```text
+//! for each binary and kill point:
+//!   settled ─► kubectl annotate ─► held at the kill point ─► SIGKILL ─► released ─► restarted
+//!   ─► expected outcome, one run, one writable site, claim free ─► … ─► ledger verdict on all cells
+//! ```
+//!
+//! The full matrix takes an hour. `cargo xtask test` runs a tenth of it, a different one for each commit; `--all` runs
+//! every cell.
+
+mod cell;
+mod moment;
+mod scene;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bloodraven_stack::{Program, Stack, StackOptions};
+use serde_json::json;
+
+use crate::kill::cell::{Cell, Played};
+use crate::kill::moment::KillPoint;
+use crate::kill::scene::{Failure, Scene, check_story};
+
+/// The kill points for every binary: one for each phase.
+const EVERY_PHASE: [KillPoint; 7] = [
+    KillPoint::Admitting,
+    KillPoint::Fencing,
+    KillPoint::Draining,
+    KillPoint::WaitingForLag,
+    KillPoint::Promoting,
+    KillPoint::Publishing,
+    KillPoint::RollingBack,
+];
+/// Kill points that matter to one binary only.
+const EXACT: [(Program, KillPoint); 10] = [
+    (Program::Admission, KillPoint::Asking),
+    (Program::StatusWriter, KillPoint::Asking),
+    (Program::Fencer, KillPoint::Fenced),
+    (Program::Promoter, KillPoint::Opened),
+    (Program::Publisher, KillPoint::Recorded),
+    (Program::StatusWriter, KillPoint::Recorded),
+    (Program::StatusWriter, KillPoint::Ended),
+    (Program::Fencer, KillPoint::Unfenced),
+    (Program::Promoter, KillPoint::Restoring),
+    (Program::StatusWriter, KillPoint::Restoring),
+];
+/// Kill points that also run without a bus quorum, where the restarted process receives duplicates of messages that its
+/// predecessor has already handled.
+const WITHOUT_QUORUM: [(Program, KillPoint); 3] = [
+    (Program::Fencer, KillPoint::Fenced),
+    (Program::Promoter, KillPoint::Opened),
+    (Program::StatusWriter, KillPoint::WaitingForLag),
+];
+/// Maximum attempts for a cell whose run cannot be held, so that the kill may come too late.
+const TRIES: u32 = 10;
+/// Downtime of a binary that is not restarted immediately.
+const PAUSE: Duration = Duration::from_secs(3);
+/// Duration of a freeze: longer than the loss window (10 s) and the fence and rollback deadlines (30 s).
+const FREEZE: Duration = Duration::from_secs(40);
+/// Selects the cells to run: `3/10` is the third tenth and `all` is every cell. The default is the first tenth.
+const PART: &str = "BLOODRAVEN_PART";
+/// Selects the cells whose name contains this value. They run after the undisturbed ones.
+const ONLY: &str = "BLOODRAVEN_KILL_ONLY";
+
+/// Killing any binary in any phase, or between a statement and the fact that reports it, and restarting it after zero
+/// or three seconds does not change the run's outcome.
+///
+/// Each request yields one run, one writable site and no leftovers. No acknowledged write is lost or duplicated, and no
+/// two servers acknowledge at once. A restarted fencer recognizes the existing fence as the run's own, and a restarted
+/// promoter finds its target already writable.
+/// spec: PF-DUR-12, PF-FEN-01, PF-FEN-04, PF-PRO-06, PF-CLM-06, PF-RBK-01. report: B53
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_binary_changes_no_outcome() -> Result<(), Failure> {
+    play(cells()?).await
+}
+
+/// Freezing any binary for 40 s in any phase, past the run's deadlines, leads to an outcome that those deadlines allow.
+///
+/// The run releases its claim, and the resumed binary does nothing for a finished run. No acknowledged write is lost or
+/// duplicated, and no two servers acknowledge at once.
+/// spec: PF-DUR-12, PF-FEN-03, PF-RBK-01. report: B30
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frozen_binary_wakes_up_to_a_legal_end() -> Result<(), Failure> {
+    let every = EVERY_PHASE
+        .into_iter()
+        .flat_map(|moment| Program::ALL.map(|program| (program, moment)));
+    let frozen = every.map(|(program, moment)| Cell::new(Some(program), moment, FREEZE).frozen());
+    play(chosen(frozen)?).await
+}
+
+/// Deleting the stream in any phase, or between a statement and its fact, still yields one run with the expected
+/// outcome, one writable site and no leftovers.
+/// spec: X-BUS-01, PF-DUR-12
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_stream_loses_no_run() -> Result<(), Failure> {
+    let moments = EVERY_PHASE.into_iter().chain([
+        KillPoint::Fenced,
+        KillPoint::Opened,
+        KillPoint::Restoring,
+        KillPoint::Recorded,
+    ]);
+    play(chosen(moments.map(Cell::deleted_stream))?).await
+}
+
+async fn play(cells: Vec<Cell>) -> Result<(), Failure> {
+    let options = StackOptions::for_test("kill")
+        .with_gates()
+        .with_spec("pollInterval", json!("500ms"))
+        // No server fails here. With only three short polls, a stall of the test machine would
+        // mark the target unreachable.
+        .with_spec("failureThreshold", json!(12))
+        .with_spec("plannedFailover", json!({ "drainTimeout": "20s" }));
+    let stack = Stack::up(options).await?;
+    let mut ledger_options = stack.ledger_options();
+    (ledger_options.writers, ledger_options.tick) = (2, Duration::from_millis(20));
+    // A frozen binary can keep the primary fenced for 40 s, and 100 rejected writes a second use a quarter of a CPU.
+    if cells.iter().any(|cell| cell.is_frozen()) {
+        ledger_options.slot = Duration::from_millis(40);
+    }
+    let ledger = stack.start_ledger_with(&ledger_options).await?;
+    let mut played: Vec<Played> = Vec::new();
+    for cell in cells {
+        let mut tries = 0;
+        while !played.last().is_some_and(|last| tries > 0 && last.hit()) {
+            tries += 1;
+            if tries > TRIES {
+                return Err(format!("{cell}: the record had moved on {TRIES} times").into());
+            }
+            let scene = Scene::set(&stack).await?;
+            let done = cell.play(&scene, &ledger.running).await;
+            let done = done.map_err(|error| {
+                cell::print_logs(&stack);
+                format!("{cell}: {error}")
+            })?;
+            println!("{:>3} {done}", played.len() + 1);
+            played.push(done);
+        }
+    }
+    let runs: BTreeSet<_> = played.iter().map(|cell| cell.run_id).collect();
+    let loose: Vec<_> = played
+        .iter()
+        .filter(|cell| cell.is_without_quorum())
+        .map(|cell| cell.run_id)
+        .collect();
+    // A deleted stream has no history to check. Each run's record was already checked when it ended.
+    if !played.iter().any(Played::lost_its_story) {
+        check_story(&stack, &runs, &loose).await?;
+    }
+    let report = stack.judge(ledger).await?;
+    cell::print_table(&played, &report);
+    assert!(report.is_clean(), "{:?}", report.reasons);
+    stack.down_where(crate::support::is_a_cut_login).await?;
+    Ok(())
+}
+
+/// Returns the cells in order: undisturbed baseline runs, the matrix, then the kill points of single binaries.
+fn cells() -> Result<Vec<Cell>, Failure> {
+    let at_once = Duration::ZERO;
+    let undisturbed = [KillPoint::Publishing, KillPoint::RollingBack].map(|moment| Cell::new(None, moment, at_once));
+    let matrix = EVERY_PHASE
+        .into_iter()
+        .flat_map(|moment| Program::ALL.map(|program| (program, moment)));
+    let disturbed = matrix
+        .chain(EXACT)
+        .flat_map(|(program, moment)| [at_once, PAUSE].map(|away| Cell::new(Some(program), moment, away)));
+    let without_quorum =
+        WITHOUT_QUORUM.map(|(program, moment)| Cell::new(Some(program), moment, at_once).without_quorum());
+    let chosen = chosen(disturbed.chain(without_quorum))?;
+    Ok(undisturbed.into_iter().chain(chosen).collect())
+}
+
+/// Returns the cells selected by name (`ONLY`) or by part (`PART`).
+fn chosen(cells: impl Iterator<Item = Cell>) -> Result<Vec<Cell>, Failure> {
+    if let Ok(only) = std::env::var(ONLY) {
+        return Ok(cells.filter(|cell| cell.to_string().contains(&only)).collect());
+    }
+    let part = std::env::var(PART).unwrap_or_else(|_| "1/10".to_owned());
+    if part == "all" {
+        return Ok(cells.collect());
+    }
+    let (number, of) = part.split_once('/').unwrap_or_default();
+    match (number.parse::<usize>(), of.parse::<usize>()) {
+        (Ok(number), Ok(of)) if (1..=of).contains(&number) => Ok(cells.skip(number - 1).step_by(of).collect()),
+        _ => Err(format!("{PART} is {part:?}, which is no part like 3/10, and not all").into()),
+    }
+}

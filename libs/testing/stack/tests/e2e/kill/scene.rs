@@ -1,0 +1,220 @@
+//! The source and target of a run, with its preconditions and postconditions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use bloodraven_bus::read_run;
+use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_messages::latest::{Message, Payload};
+use bloodraven_stack::lab::ProcessName;
+use bloodraven_stack::{Gate, Program, Stack};
+use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, RunId};
+use mysql_async::prelude::Queryable;
+
+use crate::support::eventually;
+
+/// How long the group may take until the next run can begin.
+const SETTLE_BUDGET: Duration = Duration::from_secs(40);
+/// Timeout for the replicas to catch up. It is generous because these tests do not measure applier throughput.
+const CATCH_UP_BUDGET: Duration = Duration::from_secs(120);
+/// Timeout for the removal of a finished run's annotations.
+const TIDY_BUDGET: Duration = Duration::from_secs(10);
+/// Timeout for the binaries to reconnect to the remaining NATS server.
+const RECONNECT_BUDGET: Duration = Duration::from_secs(20);
+/// Timeout for the stream to store all published messages.
+const STORY_BUDGET: Duration = Duration::from_secs(30);
+/// The sites that can be primary.
+const CANDIDATES: [&str; 2] = ["iad", "pdx"];
+/// The NATS servers that are killed to break the quorum.
+const MAJORITY: [u8; 2] = [2, 3];
+/// The prefix of a planned failover's annotations.
+const OF_A_RUN: &str = "bloodraven.shipstream.io/planned-failover";
+
+/// Why a test failed.
+pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// Creates a failure from a message.
+pub(crate) fn failure(text: impl Into<String>) -> Failure {
+    text.into().into()
+}
+
+/// The stack, source and target of a run.
+#[derive(Debug)]
+pub(crate) struct Scene<'a> {
+    /// The stack.
+    pub(crate) stack: &'a Stack,
+    /// The site that accepts writes.
+    pub(crate) source: String,
+    /// The site to promote.
+    pub(crate) target: String,
+}
+
+impl<'a> Scene<'a> {
+    /// Waits until the group has settled, and picks the source and target of the next run.
+    pub(crate) async fn set(stack: &'a Stack) -> Result<Self, Failure> {
+        let source = stack.active_site().await?;
+        let what = format!("{source} being active and every other site replicating from it");
+        stack
+            .wait_until(&what, SETTLE_BUDGET, |group| {
+                bloodraven_stack::is_followed(group, &source)
+            })
+            .await?;
+        // A replica that a frozen topology manager left behind for 40 s is not admitted until it has caught up.
+        let sites = stack.lab().sites().iter().map(|node| node.site.as_str());
+        let followers: Vec<&str> = sites.filter(|site| *site != source).collect();
+        stack.await_followers(&source, &followers, CATCH_UP_BUDGET).await?;
+        let target = CANDIDATES.into_iter().find(|site| *site != source);
+        let target = target.ok_or("there is no other candidate")?.to_owned();
+        Ok(Self { stack, source, target })
+    }
+
+    /// The statement gate in front of a candidate.
+    pub(crate) fn gate(&self, site: &str) -> Result<&'a Gate, Failure> {
+        Ok(self.stack.gate(site)?)
+    }
+
+    /// The site that must accept writes after a run with this outcome.
+    fn winner(&self, outcome: Outcome) -> &str {
+        if outcome == Outcome::Succeeded {
+            &self.target
+        } else {
+            &self.source
+        }
+    }
+
+    /// Checks that the run has the expected outcome, left no claim or annotation, and only the expected site is
+    /// writable.
+    pub(crate) async fn check_end(&self, run: &PlannedFailover, outcome: Outcome) -> Result<(), Failure> {
+        let result = run
+            .result
+            .as_ref()
+            .ok_or("the run has ended by a marker and no record")?;
+        let phase = if outcome == Outcome::Succeeded {
+            Phase::Succeeded
+        } else {
+            Phase::Failed
+        };
+        if (run.phase, result.outcome) != (phase, outcome) || !result.warnings.is_empty() {
+            return Err(failure(format!("{outcome:?} without warnings was expected: {run:#?}")));
+        }
+        let tidy = |group: &Group| {
+            let of_a_run = |key: &String| key.starts_with(OF_A_RUN);
+            !group.annotations.keys().any(of_a_run) && claim::holder(group) == Claim::Free
+        };
+        let what = "a free claim and no annotation of the run";
+        let group = self.stack.wait_until(what, TIDY_BUDGET, tidy).await?;
+        if group.run().map(|run| run.run_id) != Some(run.run_id) {
+            return Err(failure(format!("another run began: {:?}", group.run())));
+        }
+        self.check_writable(self.winner(outcome)).await
+    }
+
+    /// Checks that the run released its claim and has an outcome that a missed deadline allows. If the source was left
+    /// fenced, this method unfences it as an administrator would.
+    pub(crate) async fn check_legal_end(&self, run: &PlannedFailover) -> Result<(), Failure> {
+        let outcome = run.result.as_ref().map(|result| result.outcome);
+        let free = |group: &Group| claim::holder(group) == Claim::Free;
+        self.stack.wait_until("a free claim", TIDY_BUDGET, free).await?;
+        match outcome {
+            Some(outcome @ (Outcome::Succeeded | Outcome::NotStarted | Outcome::RolledBack)) => {
+                self.check_writable(self.winner(outcome)).await
+            }
+            Some(Outcome::SourceLeftFenced) => {
+                let mut root = self.stack.lab().mysql(&self.source).await?;
+                root.query_drop("SET GLOBAL super_read_only = OFF").await?;
+                root.query_drop("SET GLOBAL read_only = OFF").await?;
+                root.disconnect().await?;
+                self.check_writable(&self.source).await
+            }
+            Some(Outcome::PromotedUnconfirmed | Outcome::ManualRecoveryRequired) | None => Err(failure(format!(
+                "every site answered throughout, so the run has to know what it has done: {run:#?}"
+            ))),
+        }
+    }
+
+    async fn check_writable(&self, named: &str) -> Result<(), Failure> {
+        let mut writable = Vec::new();
+        for node in self.stack.lab().sites() {
+            let mut root = self.stack.lab().mysql(&node.site).await?;
+            let fenced: Option<bool> = root
+                .query_first("SELECT @@GLOBAL.super_read_only OR @@GLOBAL.read_only OR @@GLOBAL.offline_mode")
+                .await?;
+            root.disconnect().await?;
+            if fenced == Some(false) {
+                writable.push(node.site.as_str());
+            }
+        }
+        if writable == [named] {
+            return Ok(());
+        }
+        Err(failure(format!(
+            "{named} was to be the one writable site, {writable:?} are"
+        )))
+    }
+}
+
+/// Kills all NATS servers but one, and waits until every binary is connected to the remaining one.
+pub(crate) async fn lose_quorum(stack: &Stack) -> Result<(), Failure> {
+    for number in MAJORITY {
+        stack.lab().kill(&ProcessName::Nats(number)).await?;
+    }
+    let started = Instant::now();
+    for program in Program::ALL {
+        let left = RECONNECT_BUDGET.saturating_sub(started.elapsed());
+        let is_ready = async || Ok(stack.admin(program, "/readyz").await?.find("\"ready\":true"));
+        eventually(&format!("{program} at the last server"), left, is_ready).await?;
+    }
+    Ok(())
+}
+
+/// Restarts the NATS servers that `lose_quorum` killed.
+pub(crate) async fn regain_quorum(stack: &Stack) -> Result<(), Failure> {
+    for number in MAJORITY {
+        stack.lab().start(&ProcessName::Nats(number)).await?;
+    }
+    Ok(())
+}
+
+/// Checks that the stream holds exactly the requested runs and that no run's record went backwards. The `loose` runs
+/// had no quorum, so their messages may arrive late or out of order, or be lost with their sender.
+pub(crate) async fn check_story(stack: &Stack, runs: &BTreeSet<RunId>, loose: &[RunId]) -> Result<(), Failure> {
+    let started = Instant::now();
+    loop {
+        let told = match read_run(stack.bus(), stack.key(), None).await {
+            Ok(messages) => check_records(&messages, runs, loose),
+            Err(error) => Err(error.into()),
+        };
+        if told.is_ok() || started.elapsed() > STORY_BUDGET {
+            return told;
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+}
+
+fn check_records(messages: &[Message], runs: &BTreeSet<RunId>, loose: &[RunId]) -> Result<(), Failure> {
+    let mut latest = BTreeMap::new();
+    for message in messages {
+        let Payload::Record(record) = &message.payload else {
+            continue;
+        };
+        let (run_id, revision, phase) = (
+            message.about.run_id,
+            message.about.revision,
+            record.planned_failover.phase,
+        );
+        let before = latest.insert(run_id, (revision, phase));
+        // An annotation changes the object but not the record, which is then announced again with the same revision.
+        let goes_on = before.is_none_or(|before: (_, Phase)| before.0 < revision || before == (revision, phase));
+        if !goes_on && !loose.contains(&run_id) {
+            return Err(failure(format!(
+                "run {run_id}: {phase} at revision {revision} after {before:?}"
+            )));
+        }
+    }
+    let known: BTreeSet<RunId> = latest.into_keys().collect();
+    let missing = runs.difference(&known).filter(|run_id| !loose.contains(run_id));
+    if known.is_subset(runs) && missing.count() == 0 {
+        return Ok(());
+    }
+    Err(failure(format!("{runs:?} were asked for, the bus knows of {known:?}")))
+}

@@ -1,0 +1,30 @@
+//! The primary is partitioned while one of its clients runs a long write.
+
+use bloodraven_stack::Line;
+
+use crate::one_writer::scene::{FIRST, SECOND, TestResult, application, at_work, emergency, options, play};
+use mysql_async::prelude::Queryable as _;
+
+/// A primary that is partitioned from the controllers and replicas, but not from the API server, stops accepting writes
+/// before another site starts, even though a 15 s write blocks `super_read_only`. `emergency::cut` covers the case
+/// without the long write.
+/// spec: X-FEN-02, X-FEN-03, SB-01
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_write_beside_a_cut() -> TestResult {
+    let options = options("long-write").with_lines();
+    let stack = play("a write of 15 s beside a cut", options, emergency(), async |scene| {
+        let table = "CREATE TABLE app.slow (id BIGINT AUTO_INCREMENT PRIMARY KEY, n INT)";
+        application(&scene.stack, FIRST).await?.query_drop(table).await?;
+        let write = at_work(&scene.stack, FIRST, "INSERT INTO app.slow (n) SELECT SLEEP(15)").await?;
+        scene.begins();
+        scene.stack.lines()?.cut(&[Line::Replication, Line::Administration]);
+        scene.promoted().await?;
+        println!("the long write: {:?}", write.await?);
+        // Statements that were queued behind the long write run now.
+        scene.writes_go_on().await?;
+        Ok(SECOND.to_owned())
+    })
+    .await?;
+    stack.down().await?;
+    Ok(())
+}

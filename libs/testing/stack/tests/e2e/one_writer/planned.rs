@@ -1,0 +1,144 @@
+//! Planned failovers of a busy primary lose nothing and keep the write outage short.
+
+use std::time::Duration;
+
+use bloodraven_stack::{Stack, StackOptions};
+use bloodraven_types::Outcome;
+use bloodraven_types::enums::ConvergenceState;
+use mysql_async::prelude::Queryable as _;
+use tokio::task::JoinSet;
+
+use crate::one_writer::scene::{
+    FIRST, PATIENCE, SECOND, Scene, TestResult, application, as_root, at_work, eventually, lossless_within,
+    make_big_table, play_on,
+};
+use crate::support::{ask, end, end_of};
+
+/// Maximum write outage for an idle primary on a busy machine.
+const QUIET: Duration = Duration::from_secs(2);
+/// The fence's grace period for running statements, plus `QUIET`.
+const BUSY: Duration = Duration::from_secs(5);
+/// Timeout for a run under continuous load.
+const HELD: Duration = Duration::from_secs(60);
+/// Workers, and how many rows each can delete.
+const WORKERS: u64 = 5;
+const ROWS: u64 = 100;
+/// How long each DELETE takes.
+const DELETE: Duration = Duration::from_secs(2);
+
+/// A planned failover loses no write, whatever the primary's workload and settings.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_primary_loses_nothing() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("busy").with_sidecars()).await?;
+    let stack = an_alter_table_before_a_failover(stack).await?;
+    let stack = a_primary_that_is_never_idle(stack).await?;
+    let back = ask(&stack, FIRST).await?;
+    assert_eq!(end(&back), Some((Outcome::Succeeded, None)), "{back:#?}");
+    stack.settled().await?;
+    Ok(a_site_that_may_write_without_gtids(stack).await?.down().await?)
+}
+
+/// A failover requested during a large `ALTER TABLE` waits until both source and target have finished it, so its write
+/// outage is within the limit for an idle primary.
+/// spec: X-DDL-01
+async fn an_alter_table_before_a_failover(stack: Stack) -> TestResult<Stack> {
+    let name = "planned: ALTER TABLE of 262,144 rows";
+    play_on(name, stack, lossless_within(QUIET), async |scene| {
+        make_big_table(&scene.stack).await?;
+        scene.stack.settled().await?;
+        scene.begins();
+        let alter = at_work(&scene.stack, FIRST, "ALTER TABLE app.big ADD INDEX (text)").await?;
+        moves(scene, SECOND, PATIENCE * 2).await?;
+        alter.await??;
+        moves(scene, FIRST, PATIENCE).await?;
+        Ok(FIRST.to_owned())
+    })
+    .await
+}
+
+/// Five workers with overlapping 2 s deletes, so that a statement is always running, do not block a failover
+/// indefinitely.
+/// spec: X-BUSY-01
+async fn a_primary_that_is_never_idle(stack: Stack) -> TestResult<Stack> {
+    let name = "planned: five workers with DELETEs of 2 s";
+    play_on(name, stack, lossless_within(BUSY), async |scene| {
+        let workers = delete(&scene.stack).await?;
+        scene.begins();
+        moves(scene, SECOND, HELD).await?;
+        drop(workers);
+        // The former primary's remaining sessions are killed before it starts to replicate.
+        scene
+            .stack
+            .wait_until("the former primary following", PATIENCE, |group| {
+                let known = group.status.sites.iter().find(|known| known.name == FIRST);
+                known.is_some_and(|known| known.source_convergence_state == Some(ConvergenceState::Converged))
+            })
+            .await?;
+        Ok(SECOND.to_owned())
+    })
+    .await
+}
+
+/// Requests a failover and waits until it has succeeded and writes have resumed.
+pub(crate) async fn moves(scene: &Scene, target: &str, limit: Duration) -> TestResult {
+    let asked = scene.stack.annotate(target).await?;
+    let run = end_of(&scene.stack, &asked, limit).await?;
+    if end(&run) != Some((Outcome::Succeeded, None)) {
+        return Err(format!("{run:#?}").into());
+    }
+    scene.writes_go_on().await
+}
+
+/// Starts the workers, which delete until they are dropped or refused.
+async fn delete(stack: &Stack) -> TestResult<JoinSet<()>> {
+    let fill = format!(
+        "INSERT INTO app.jobs WITH RECURSIVE numbers (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM numbers WHERE n + 1 < {}) \
+         SELECT n FROM numbers",
+        WORKERS * ROWS
+    );
+    as_root(stack, FIRST, &["CREATE TABLE app.jobs (id BIGINT PRIMARY KEY)", &fill]).await?;
+    let mut workers = JoinSet::new();
+    for worker in 0..WORKERS {
+        let mut session = application(stack, FIRST).await?;
+        workers.spawn(async move {
+            for row in worker * ROWS..(worker + 1) * ROWS {
+                let statement = format!(
+                    "DELETE FROM app.jobs WHERE id = {row} AND SLEEP({}) = 0",
+                    DELETE.as_secs()
+                );
+                if session.query_drop(statement).await.is_err() {
+                    return;
+                }
+            }
+        });
+        let stagger = u32::try_from(WORKERS)?;
+        tokio::time::sleep(DELETE / stagger).await;
+    }
+    Ok(workers)
+}
+
+/// A site that may write without GTIDs cannot be compared, so the failover is refused before the fence, with the site
+/// and the setting named.
+/// spec: X-GTID-01
+async fn a_site_that_may_write_without_gtids(stack: Stack) -> TestResult<Stack> {
+    let name = "planned: gtid_mode=ON_PERMISSIVE at a site";
+    play_on(name, stack, lossless_within(QUIET), async |scene| {
+        as_root(&scene.stack, FIRST, &["SET GLOBAL gtid_mode = ON_PERMISSIVE"]).await?;
+        scene.begins();
+        let asked = scene.stack.annotate(SECOND).await?;
+        let told = eventually("the refusal by name", PATIENCE, async || {
+            let group = scene.stack.record().await?;
+            let run = asked.run(&group).ok_or("no run")?;
+            if run.fence.is_some() {
+                return Err("the primary was fenced".into());
+            }
+            let told = format!("{} {:?}", run.message, run.admission);
+            Ok((told.contains("gtid_mode") && told.contains(FIRST)).then_some(told))
+        })
+        .await?;
+        println!("{told}");
+        scene.writes_go_on().await?;
+        Ok(FIRST.to_owned())
+    })
+    .await
+}

@@ -1,0 +1,134 @@
+//! The kubectl plugin on a real group: requesting, following, inspecting and cancelling a run.
+
+use std::process::Stdio;
+
+use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_types::annotation::PLANNED_FAILOVER;
+use bloodraven_types::{Outcome, Phase, Reason};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+
+use crate::support::{RUN, TestResult, end, end_of, in_phase, plugin, request_is_removed};
+use crate::topology::{observed, pools};
+
+/// The plugin requests, follows and shows a run, and cancels a waiting one. spec: PF-CLI-01, PF-CLI-02
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_is_followed_or_withdrawn() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("plugin")).await?;
+    asked_for_followed_and_told(&stack).await?;
+    left_alone_or_withdrawn(&stack).await?;
+    stack.down().await?;
+    Ok(())
+}
+
+/// `promote --wait` prints each phase and exits with the outcome's code, `status` and `runs` show the run afterwards,
+/// and a rejected request prints its reason. The same run also checks a connection pool and the logs and metrics.
+async fn asked_for_followed_and_told(stack: &Stack) -> TestResult {
+    observed::shows_a_fenced_primary(stack).await?;
+    let pool = pools::Pool::open(stack).await?;
+
+    let (code, said) = plugin(stack, &["promote", "orders", "pdx", "--wait", "--timeout", "60s"]).await?;
+    assert_eq!(code, Some(0), "{said}");
+    pool.writes_to_the_new_primary(stack).await?;
+    let mut rest = said.as_str();
+    for phase in ["phase: Fencing", "phase: Promoting", "] Succeeded"] {
+        let at = rest
+            .find(phase)
+            .ok_or_else(|| format!("no {phase:?} in its place in\n{said}"))?;
+        rest = rest.get(at..).unwrap_or_default();
+    }
+
+    let (code, said) = plugin(stack, &["status", "orders"]).await?;
+    assert_eq!(code, Some(0), "{said}");
+    assert!(
+        said.contains("Outcome:   Succeeded") && said.contains("pdx accepts writes"),
+        "{said}"
+    );
+
+    let urls = stack.lab().nats_urls();
+    let bus = urls.first().ok_or("no bus")?;
+    let group = stack.record().await?;
+    let run = group.run().ok_or("no run")?;
+    assert_eq!(end(run), Some((Outcome::Succeeded, None)), "{run:#?}");
+    observed::is_told_under_one_id(stack, run).await?;
+    let run = run.run_id;
+    stack.timeline(run).await?;
+    let (_, said) = plugin(stack, &["runs", "orders", "--bus", bus]).await?;
+    assert!(said.contains(&run.to_string()) && said.contains("Succeeded"), "{said}");
+    let (code, said) = plugin(stack, &["runs", "orders", "latest", "--bus", bus]).await?;
+    assert_eq!(code, Some(0), "{said}");
+    for (kind, name) in [
+        ("fact", "requested"),
+        ("command", "fence"),
+        ("fact", "promoted"),
+        ("record", "succeeded"),
+    ] {
+        let told = said
+            .lines()
+            .any(|line| line.contains(&format!(" {kind} ")) && line.contains(&format!(" {name} ")));
+        assert!(told, "no {kind} {name} in\n{said}");
+    }
+
+    let (code, said) = plugin(stack, &["promote", "orders", "iad", "--expect", "ord", "--wait"]).await?;
+    assert_eq!(code, Some(1), "{said}");
+    assert!(said.contains("NotStarted:UnexpectedActiveSite"), "{said}");
+    request_is_removed(stack).await?;
+    Ok(())
+}
+
+/// Ctrl-C leaves a waiting run in place and says so, while `cancel` or removing the annotation cancels it. Without a
+/// kubeconfig, the plugin names both ways to provide one.
+async fn left_alone_or_withdrawn(stack: &Stack) -> TestResult {
+    let withdrawn = Some((Outcome::NotStarted, Some(Reason::Canceled)));
+    // No claim is granted while the fencer is down.
+    stack.stop(Program::Fencer).await?;
+    let asked = stack.about_to_ask().await?;
+    let mut command = stack.kubectl_command()?;
+    command.args(["bloodraven", "promote", "orders", "iad", "--wait"]);
+    let mut waiting = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let mut lines = BufReader::new(waiting.stdout.take().ok_or("no output")?).lines();
+    while !tokio::time::timeout(RUN, lines.next_line())
+        .await??
+        .ok_or("it has ended")?
+        .contains("Admitting")
+    {}
+    kill(
+        Pid::from_raw(waiting.id().ok_or("it has ended")?.try_into()?),
+        Signal::SIGINT,
+    )?;
+    let output = waiting.wait_with_output().await?;
+    assert_eq!(output.status.code(), Some(6), "{output:?}");
+    assert!(String::from_utf8(output.stderr)?.contains("Check it with kubectl bloodraven status orders"));
+    let (code, said) = plugin(stack, &["cancel", "orders"]).await?;
+    assert_eq!(code, Some(0), "{said}");
+    assert_eq!(end(&end_of(stack, &asked, RUN).await?), withdrawn);
+    request_is_removed(stack).await?;
+
+    let (code, said) = plugin(
+        stack,
+        &["claim", "orders", "--kind", "update", "--owner", "test", "--ttl", "10m"],
+    )
+    .await?;
+    assert_eq!(code, Some(0), "{said}");
+    let asked = stack.annotate("iad").await?;
+    in_phase(stack, &asked, Phase::Admitting).await?;
+    stack
+        .kubectl([
+            "annotate",
+            "mysqlfailovergroup",
+            "orders",
+            &format!("{PLANNED_FAILOVER}-"),
+        ])
+        .await?;
+    assert_eq!(end(&end_of(stack, &asked, RUN).await?), withdrawn);
+
+    let mut command = stack.kubectl_command()?;
+    command
+        .env("KUBECONFIG", stack.dir().join("none"))
+        .env_remove("KUBERNETES_SERVICE_HOST");
+    let said = String::from_utf8(command.args(["bloodraven", "status"]).output().await?.stderr)?;
+    assert!(said.contains("--kubeconfig or KUBECONFIG"), "{said}");
+    stack.start(Program::Fencer).await?;
+    Ok(())
+}

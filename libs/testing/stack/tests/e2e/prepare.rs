@@ -1,0 +1,179 @@
+//! `kubectl bloodraven prepare` turns new servers into a group that passes `doctor`.
+
+use std::time::Duration;
+
+use bloodraven_stack::lab::Account;
+use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_types::Outcome;
+use mysql_async::prelude::Queryable as _;
+
+use crate::support::{TestResult, as_root, ask, catch_up, end, event, eventually, mysqld, plugin};
+
+/// Timeout for the controllers to satisfy every check of `doctor`.
+const SETTLED: Duration = Duration::from_secs(60);
+
+async fn secret(stack: &Stack, name: &str, user: &str, account: &Account) -> TestResult {
+    let entries = [
+        format!("--from-literal=username={user}"),
+        format!("--from-literal=password={}", account.password),
+    ];
+    stack
+        .kubectl(["create", "secret", "generic", name, &entries[0], &entries[1]])
+        .await?;
+    Ok(())
+}
+
+/// `prepare` turns three servers with the official image's configuration, one of them replicating by file position,
+/// into a group that passes `doctor` and survives a planned and an emergency failover.
+///
+/// It does what it can before the sidecars run and the rest afterwards, is then idempotent, creates the sidecars'
+/// certificates once, and prints no password or key.
+/// spec: X-SET-01
+#[tokio::test(flavor = "multi_thread")]
+async fn servers_of_the_official_image_become_a_group() -> TestResult {
+    let mut options = StackOptions::for_test("prepare").with_sidecars();
+    options.lab.unprepared = true;
+    for program in Program::ALL {
+        options = options.with_setting(program, "mysql.tls.mode", "required");
+    }
+    options = options.with_setting(Program::Sidecar, "sidecar.tls.mode", "required");
+    let stack = Stack::lay(options).await?;
+    let credentials = stack.lab().credentials().clone();
+    secret(&stack, "administrator", "root", &credentials.bloodraven).await?;
+    secret(
+        &stack,
+        "controllers",
+        &credentials.bloodraven.user,
+        &credentials.bloodraven,
+    )
+    .await?;
+    secret(
+        &stack,
+        "replication",
+        &credentials.replication.user,
+        &credentials.replication,
+    )
+    .await?;
+    secret(&stack, "sidecar", &credentials.fence.user, &credentials.fence).await?;
+    let source = stack.lab().site("iad")?;
+    let follow = format!(
+        "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{}', SOURCE_PORT = {}, SOURCE_USER = 'root', SOURCE_PASSWORD = '{}', SOURCE_SSL = 1",
+        source.host, source.port, credentials.bloodraven.password
+    );
+    as_root(&stack, "pdx", &["SET GLOBAL server_id = 2", &follow, "START REPLICA"]).await?;
+
+    let login = ["--secret", "administrator"];
+    let accounts = [
+        "--account",
+        "controllers=controllers",
+        "--account",
+        "replication=default/replication",
+        "--account",
+        "sidecar=sidecar",
+    ];
+    let prepare = [&["prepare", "orders", "--watch", "1s", "--yes"][..], &login, &accounts].concat();
+    let (code, planned) = plugin(&stack, &[&prepare[..], &["--dry-run"]].concat()).await?;
+    assert_eq!(code, Some(0), "{planned}");
+    assert!(
+        planned.contains("SET PERSIST gtid_mode = ON_PERMISSIVE") && planned.contains("'<hidden>'"),
+        "{planned}"
+    );
+    assert!(
+        planned.contains("name: orders-iad-sidecar")
+            && planned.contains("(redacted)")
+            && !planned.contains("PRIVATE KEY"),
+        "{planned}"
+    );
+    let (code, first) = plugin(&stack, &prepare).await?;
+    println!("{first}");
+    assert_eq!(code, Some(1), "{first}");
+    assert!(first.contains("start bloodraven-sidecar next to the server"), "{first}");
+    assert!(first.contains("wrote Secret default/orders-iad-sidecar"), "{first}");
+    for account in [&credentials.bloodraven, &credentials.replication, &credentials.fence] {
+        assert!(
+            !planned.contains(&account.password) && !first.contains(&account.password),
+            "a password is shown"
+        );
+    }
+
+    stack.begin().await?;
+    let (code, second) = plugin(&stack, &prepare).await?;
+    println!("{second}");
+    assert_eq!(code, Some(0), "{second}");
+    let (code, third) = plugin(&stack, &prepare).await?;
+    assert_eq!(code, Some(0), "{third}");
+    assert!(!third.contains("step 1") && !third.contains("wrote Secret"), "{third}");
+
+    let doctor = [&["doctor", "orders"][..], &login, &accounts].concat();
+    is_sound(&stack, &doctor).await?;
+    as_root(
+        &stack,
+        "iad",
+        &[
+            "CREATE DATABASE app",
+            "CREATE TABLE app.t (id INT PRIMARY KEY)",
+            "INSERT INTO app.t VALUES (1)",
+        ],
+    )
+    .await?;
+    let run = ask(&stack, "pdx").await?;
+    assert_eq!(
+        end(&run).map(|(outcome, _)| outcome),
+        Some(Outcome::Succeeded),
+        "{run:#?}"
+    );
+    is_sound(&stack, &doctor).await?;
+    a_dead_sidecar_is_told(&stack, &doctor).await?;
+    an_emergency_promotes(&stack).await?;
+    stack.down().await?;
+    Ok(())
+}
+
+/// An Event, `explain`, and `doctor` without credentials report a replica's dead sidecar until it is back.
+async fn a_dead_sidecar_is_told(stack: &Stack, doctor: &[&str]) -> TestResult {
+    const DOWN: &str = "the sidecar of \"iad\" is unreachable";
+    stack.kill_sidecar("iad").await?;
+    eventually("an explanation", SETTLED, async || {
+        let (_, said) = plugin(stack, &["explain", "orders"]).await?;
+        Ok((said.contains(DOWN) && said.contains("#mysqlsidecarnotready")).then_some(()))
+    })
+    .await?;
+    event(stack, "SidecarNotReady", DOWN).await?;
+    let metrics = stack.admin(Program::TopologyManager, "/metrics").await?;
+    let is_unready = |line: &str| line.starts_with("bloodraven_site_sidecar_unready") && line.ends_with(" 1");
+    assert_eq!(metrics.lines().filter(|line| is_unready(line)).count(), 1, "{metrics}");
+    let (code, said) = plugin(stack, &["doctor", "orders"]).await?;
+    assert!(code == Some(2) && said.contains(DOWN), "{said}");
+    stack.start_sidecar("iad")?;
+    is_sound(stack, doctor).await
+}
+
+/// The accounts and the guard that `prepare` created are enough to replace a killed primary.
+async fn an_emergency_promotes(stack: &Stack) -> TestResult {
+    as_root(stack, "pdx", &["INSERT INTO app.t VALUES (2)"]).await?;
+    catch_up(stack, "iad", "pdx").await?;
+    stack.lab().kill(&mysqld("pdx")).await?;
+    stack.wait_for_emergency(None, SETTLED).await?;
+    as_root(stack, "iad", &["INSERT INTO app.t VALUES (3)"]).await?;
+    catch_up(stack, "ord", "iad").await?;
+    let rows: Vec<u32> = stack
+        .lab()
+        .mysql("ord")
+        .await?
+        .query("SELECT id FROM app.t ORDER BY id")
+        .await?;
+    assert_eq!(rows, [1, 2, 3]);
+    Ok(())
+}
+
+async fn is_sound(stack: &Stack, doctor: &[&str]) -> TestResult {
+    eventually("a group on which doctor finds nothing", SETTLED, async || {
+        let (code, said) = plugin(stack, doctor).await?;
+        if code == Some(0) {
+            Ok(Some(()))
+        } else {
+            Err(said.into())
+        }
+    })
+    .await
+}

@@ -1,0 +1,187 @@
+//! Runs during which the leader changes.
+
+use std::time::{Duration, Instant};
+
+use bloodraven_stack::{Asked, Held, Program, Replica, Stack, StackOptions, Stop};
+use bloodraven_types::{Outcome, Phase};
+use serde_json::json;
+
+use crate::support::{TestResult, goes_on, judge, writable_sites};
+
+/// Timeout for a run that loses a leader: Lease expiry, a command retry, and slack for a busy machine.
+const RUN: Duration = Duration::from_secs(60);
+const FENCE: &str = "SET GLOBAL super_read_only = ON";
+const OPEN: &str = "SET GLOBAL super_read_only = OFF";
+
+/// The statement, on the source or the target, at which a run is held while a controller loses its leader.
+#[derive(Clone, Copy, Debug)]
+struct Moment {
+    program: Program,
+    at_target: bool,
+    text: &'static str,
+    stop: Stop,
+}
+
+const fn moment(program: Program, at_target: bool, text: &'static str, stop: Stop) -> Moment {
+    Moment {
+        program,
+        at_target,
+        text,
+        stop,
+    }
+}
+
+/// The most critical point for each controller. The first three fall inside the write outage.
+const MOMENTS: [Moment; 8] = [
+    moment(Program::Fencer, false, FENCE, Stop::After),
+    moment(Program::Promoter, true, OPEN, Stop::Before),
+    moment(Program::LagWatcher, true, "WAIT_FOR_EXECUTED_GTID_SET", Stop::Before),
+    moment(Program::StatusWriter, false, FENCE, Stop::Before),
+    moment(Program::Publisher, true, OPEN, Stop::Before),
+    moment(Program::TopologyManager, false, "LEFT(info, 4096)", Stop::Before),
+    moment(Program::Admission, false, FENCE, Stop::Before),
+    moment(Program::DragonflyPromoter, false, FENCE, Stop::Before),
+];
+
+/// Runs succeed whether leaders are killed, frozen or restarted. Each step leaves `iad` primary and every pod running.
+#[tokio::test(flavor = "multi_thread")]
+async fn runs_outlive_their_leaders() -> TestResult {
+    let options = StackOptions::for_test("leaders")
+        .with_gates()
+        .with_two_replicas()
+        .with_spec("pollInterval", json!("500ms"));
+    let stack = Stack::up(options).await?;
+    a_killed_leader_is_replaced(&stack).await?;
+    a_woken_leader_stands_by(&stack).await?;
+    a_rolling_restart_disturbs_no_run(&stack).await?;
+    stack.down().await?;
+    Ok(())
+}
+
+/// Requests a failover to the other candidate and returns once the run is held.
+async fn reach(stack: &Stack, moment: Moment) -> TestResult<(Asked, Held, String)> {
+    let source = stack.settled().await?;
+    let target = if source == "iad" { "pdx" } else { "iad" };
+    let site = if moment.at_target { target } else { &source };
+    let mut held = stack.gate(site)?.stop_next(moment.text, moment.stop);
+    let asked = stack.annotate(target).await?;
+    held.reached().await?;
+    Ok((asked, held, target.to_owned()))
+}
+
+/// Checks that the run succeeds and that only its target accepts writes.
+async fn succeeds(stack: &Stack, asked: &Asked, target: &str) -> TestResult {
+    let group = stack.wait_for_end(asked, RUN).await?;
+    let run = asked.run(&group).ok_or("no run")?;
+    let outcome = run.result.as_ref().map(|result| result.outcome);
+    assert_eq!(
+        (run.phase, outcome),
+        (Phase::Succeeded, Some(Outcome::Succeeded)),
+        "{run:#?}"
+    );
+    assert_eq!(writable_sites(stack).await?, [target]);
+    Ok(())
+}
+
+/// With two pods for each controller, one leads and the other is a ready standby. When any controller's leader is
+/// killed during a run, inside the write outage where it has a part in that, the standby takes over and the run
+/// succeeds without losing a write.
+/// spec: X-ORD-01, PF-DUR-12
+async fn a_killed_leader_is_replaced(stack: &Stack) -> TestResult {
+    let ledger = stack.start_ledger().await?;
+    for program in Program::ALL {
+        let leader = stack.leader(program).await?;
+        let other = Replica {
+            number: 1 - leader.number,
+            ..leader
+        };
+        let ready = stack.admin_of(other, "/readyz").await?;
+        assert!(ready.contains("\"ready\":true"), "{program}: {ready}");
+    }
+    for target in ["pdx", "iad"] {
+        stack.settled().await?;
+        let asked = stack.annotate(target).await?;
+        succeeds(stack, &asked, target).await?;
+    }
+    let mut lost = Vec::new();
+    for moment in MOMENTS {
+        let leader = stack.leader(moment.program).await?;
+        let from = ledger.running.now();
+        let (asked, held, target) = reach(stack, moment).await?;
+        let killed = Instant::now();
+        stack.kill_replica(leader).await?;
+        drop(held);
+        let next = stack.leader(moment.program).await?;
+        let noticed = killed.elapsed();
+        assert_ne!(next, leader);
+        succeeds(stack, &asked, &target).await?;
+        let ended = killed.elapsed();
+        println!("{}: replaced after {noticed:?}, end after {ended:?}", moment.program);
+        stack.start(moment.program).await?;
+        lost.push((moment.program, noticed, ended, from, ledger.running.now()));
+    }
+    let report = stack.judge(ledger).await?;
+    println!("{report}");
+    for (program, noticed, ended, from, to) in lost {
+        let outage = report.outage_between(from, to).map_or(0.0, |outage| outage.ms);
+        println!("{program:<32} replaced after {noticed:>8.1?}, end after {ended:>8.1?}, outage {outage:>6.0} ms");
+    }
+    assert!(report.is_clean(), "{:?}", report.reasons);
+    Ok(())
+}
+
+/// A leader that is frozen with a statement in flight, and resumes after the run has completed, changes nothing and
+/// becomes the standby, and no write is lost.
+/// spec: X-AUTH-01, PF-DUR-12; report: B30, B42
+async fn a_woken_leader_stands_by(stack: &Stack) -> TestResult {
+    let ledger = stack.start_ledger().await?;
+    for moment in MOMENTS.into_iter().take(6) {
+        let leader = stack.leader(moment.program).await?;
+        let (asked, held, target) = reach(stack, moment).await?;
+        stack.pause_replica(leader)?;
+        // Hold back only the frozen leader's own statement. The run would wait for another controller's.
+        let own = matches!(
+            moment.program,
+            Program::Fencer | Program::Promoter | Program::LagWatcher | Program::TopologyManager
+        );
+        let held = own.then_some(held);
+        succeeds(stack, &asked, &target).await?;
+        drop(held);
+        stack.resume_replica(leader)?;
+        let woken = Instant::now();
+        let next = stack.leader(moment.program).await?;
+        assert_ne!(next, leader, "the other one leads");
+        println!("{}: stands by {:?} after it was woken", moment.program, woken.elapsed());
+        stack.settled().await?;
+        assert_eq!(writable_sites(stack).await?, [target.as_str()]);
+        assert_eq!(stack.leaders(moment.program).await, [next]);
+    }
+    goes_on(&ledger).await?;
+    judge(stack, ledger).await?;
+    Ok(())
+}
+
+/// A rolling restart of every controller pod during two failovers under load fails neither and loses no write.
+/// spec: PF-DUR-12; report: B46
+async fn a_rolling_restart_disturbs_no_run(stack: &Stack) -> TestResult {
+    let ledger = stack.start_ledger().await?;
+    for (number, target) in [(0, "pdx"), (1, "iad")] {
+        stack.settled().await?;
+        let asked = stack.annotate(target).await?;
+        for program in Program::ALL {
+            stack.stop_replica(Replica { program, number }).await?;
+            let stopped = Instant::now();
+            let next = stack.leader(program).await?;
+            println!(
+                "{program}: {} leads {:?} after {number} has ended",
+                next.number,
+                stopped.elapsed()
+            );
+            stack.start(program).await?;
+        }
+        succeeds(stack, &asked, target).await?;
+    }
+    goes_on(&ledger).await?;
+    judge(stack, ledger).await?;
+    Ok(())
+}

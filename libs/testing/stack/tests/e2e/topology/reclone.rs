@@ -1,0 +1,249 @@
+//! A former primary with errant transactions, and a site that needs purged transactions: how each is reported, and how
+//! a reclone recovers it.
+
+use std::time::{Duration, Instant};
+
+use bloodraven_stack::{Program, Stack, StackOptions, Stop};
+use bloodraven_types::annotation::RECLONE_SITE;
+use bloodraven_types::enums::{ConvergenceState, EmergencyOutcome, ReclonePhase, RecoveryState};
+use bloodraven_types::group::SiteStatus;
+use bloodraven_types::{Group, Reclone};
+use mysql_async::prelude::Queryable;
+
+use crate::support::{
+    RUN, SOON, TestResult, as_root, ask, end, event, eventually, executed, is_active, judge, mysqld, plugin,
+    writable_sites,
+};
+
+/// Timeout for a clone, including the expiry of a dead topology manager's claim.
+const COPIED: Duration = Duration::from_secs(120);
+
+/// A former primary that returns with an errant transaction keeps its data, and the status reports the exact GTID set.
+/// A reclone request with the wrong set, an unknown site or the primary is rejected with a hint. One with the right set
+/// replaces the data, after which the site replicates and can become primary again.
+/// spec: PF-TOP-03. report: B12
+#[tokio::test(flavor = "multi_thread")]
+async fn a_diverged_primary_comes_back_by_a_copy() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("reclone").with_sidecars()).await?;
+    is_active(&stack, "iad").await?;
+    killed_with_a_tail(&stack).await?;
+    let ended = |group: &Group| {
+        let result = group.status.emergency.as_deref().and_then(|run| run.result.as_ref());
+        result.is_some_and(|result| result.outcome == EmergencyOutcome::Promoted)
+    };
+    let group = stack.wait_until("the emergency's end", RUN, ended).await?;
+    let primary = group
+        .status
+        .emergency
+        .as_deref()
+        .and_then(|run| run.target_site.clone());
+    let primary = primary.ok_or("no site was promoted")?.to_string();
+    is_active(&stack, &primary).await?;
+    stack.lab().start(&mysqld("iad")).await?;
+
+    let blocked = |group: &Group| {
+        site(group, "iad").is_some_and(|site| site.recovery_state == Some(RecoveryState::RecoveryBlocked))
+    };
+    let group = stack.wait_until("the divergence", RUN, blocked).await?;
+    let status = site(&group, "iad").ok_or("no status")?;
+    let mut root = stack.lab().mysql("iad").await?;
+    let own: Option<String> = root
+        .exec_first(
+            "SELECT GTID_SUBTRACT(@@GLOBAL.gtid_executed, ?)",
+            (executed(&stack, &primary).await?,),
+        )
+        .await?;
+    root.disconnect().await?;
+    let own = own.ok_or("no set")?;
+    assert_eq!(status.divergent_gtid.as_deref(), Some(own.as_str()));
+    assert_eq!(status.divergent_transaction_count, Some(1), "{own}");
+
+    let group = format!("iad:confirm={}", stack.key().name);
+    let the_primary = format!("{primary}:confirm={}", stack.key().name);
+    let right = format!("iad:gtidPrefix={}", own.get(..36).ok_or("a short set")?);
+    for (value, says) in [
+        ("iad:gtidPrefix=00000000", right.as_str()),
+        ("iad:force=yes", "gtidPrefix="),
+        (&group, right.as_str()),
+        ("sjc:confirm=orders", "it has iad, pdx, ord"),
+        (&the_primary, "is the primary"),
+    ] {
+        request(&stack, value).await?;
+        let told = event(&stack, "RecloneRejected", &format!("{RECLONE_SITE}={value} ")).await?;
+        assert!(told.message.contains(says), "{}", told.message);
+        answered(&stack).await?;
+    }
+    assert!(has_tail(&stack, "iad").await?, "a refused request has thrown data away");
+
+    let ledger = stack.start_ledger().await?;
+    let began = Instant::now();
+    request(&stack, &right).await?;
+    let reclone = reclone_ended(&stack).await?;
+    println!("recloned from {:?} within {:?}", reclone.donor, began.elapsed());
+    assert_eq!(reclone.phase, ReclonePhase::Succeeded, "{reclone:#?}");
+    assert_eq!(reclone.discarded_gtid.as_deref(), Some(own.as_str()));
+    assert_ne!(
+        reclone.donor.as_ref().map(|donor| donor.as_str()),
+        Some(primary.as_str()),
+        "a follower was there"
+    );
+    assert!(!has_tail(&stack, "iad").await?);
+    event(&stack, "RecloneRequested", &own).await?;
+    event(&stack, "RecoveryComplete", "site \"iad\" was cloned from").await?;
+    let operations = "bloodraven_reclone_operations_total";
+    stack
+        .counts(Program::TopologyManager, operations, &[("site", "iad")], 1)
+        .await?;
+    stack.settled().await?;
+    let run = ask(&stack, "iad").await?;
+    assert_eq!(end(&run).map(|end| end.1), Some(None), "{run:#?}");
+    is_active(&stack, "iad").await?;
+    judge(&stack, ledger).await?;
+    stack.down().await?;
+    Ok(())
+}
+
+/// When the topology manager is killed just before a clone and again during it, its successor resumes from the status,
+/// the site never becomes writable, and the group keeps accepting writes.
+/// report: B42
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_outlives_the_topology_manager() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("reclone-killed").with_sidecars().with_gates()).await?;
+    is_active(&stack, "iad").await?;
+    let rows = [
+        "CREATE TABLE app.filling (id BIGINT AUTO_INCREMENT PRIMARY KEY, text LONGTEXT)",
+        "USE app",
+        "INSERT INTO filling (text) SELECT REPEAT(SHA2(RAND(), 512), 15000) FROM information_schema.collations LIMIT 30",
+    ];
+    as_root(&stack, "iad", &rows).await?;
+    let ledger = stack.start_ledger().await?;
+    let value = format!("ord:confirm={}", stack.key().name);
+
+    let mut held = stack.gate("ord")?.stop_next("CLONE INSTANCE", Stop::Before);
+    request(&stack, &value).await?;
+    held.reached().await?;
+    stack.kill(Program::TopologyManager).await?;
+    drop(held);
+    // Throttle the second clone so that it outlasts the successor's startup, even on a slow machine.
+    let slowly = [
+        "SET GLOBAL clone_autotune_concurrency = OFF",
+        "SET GLOBAL clone_max_concurrency = 1",
+        "SET GLOBAL clone_max_data_bandwidth = 5",
+    ];
+    as_root(&stack, "ord", &slowly).await?;
+    assert_eq!(writable_sites(&stack).await?, ["iad"]);
+    stack.start(Program::TopologyManager).await?;
+
+    let copying = || async {
+        let mut root = stack.lab().mysql("ord").await?;
+        let copying: Option<Option<u64>> = root
+            .query_first("SELECT id FROM information_schema.processlist WHERE info LIKE '%CLONE INSTANCE FROM%' AND id <> CONNECTION_ID()")
+            .await?;
+        root.disconnect().await?;
+        Ok(copying.flatten())
+    };
+    eventually("a copy by the successor", COPIED, copying).await?;
+    stack.kill(Program::TopologyManager).await?;
+    assert!(
+        copying().await?.is_some(),
+        "the copy was over before its manager was killed"
+    );
+    assert_eq!(writable_sites(&stack).await?, ["iad"]);
+    stack.start(Program::TopologyManager).await?;
+    let reclone = reclone_ended(&stack).await?;
+    assert_eq!(
+        (reclone.phase, reclone.attempts),
+        (ReclonePhase::Succeeded, 2),
+        "{reclone:#?}"
+    );
+    stack.settled().await?;
+    judge(&stack, ledger).await?;
+    stack.down().await?;
+    Ok(())
+}
+
+/// A replica that needs transactions which the primary has purged is reported as `NeedsReclone` and recovers by a
+/// reclone, while the other replica is unaffected.
+/// report: B74
+pub(super) async fn a_follower_that_lacks_purged_transactions_says_so(stack: &Stack) -> TestResult {
+    is_active(stack, "iad").await?;
+    stack.lab().stop(&mysqld("ord")).await?;
+    as_root(stack, "iad", &["CREATE TABLE app.purged (id INT PRIMARY KEY)"]).await?;
+    let lacked = executed(stack, "iad").await?;
+    // Retry, because a binary log that is being sent to a replica cannot be purged.
+    eventually("purged binary logs", SOON, async || {
+        let purge = ["FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY"];
+        as_root(stack, "iad", &purge).await?;
+        let mut root = stack.lab().mysql("iad").await?;
+        let purged: Option<bool> = root
+            .exec_first("SELECT GTID_SUBSET(?, @@GLOBAL.gtid_purged)", (&lacked,))
+            .await?;
+        root.disconnect().await?;
+        Ok((purged == Some(true)).then_some(()))
+    })
+    .await?;
+    stack.lab().start(&mysqld("ord")).await?;
+    let needs =
+        |group: &Group| site(group, "ord").is_some_and(|site| site.recovery_state == Some(RecoveryState::NeedsReclone));
+    stack.wait_until("NeedsReclone", RUN, needs).await?;
+    event(stack, "RecloneNeeded", "has purged").await?;
+    let group = stack.record().await?;
+    let other = site(&group, "pdx").and_then(|site| site.source_convergence_state);
+    assert_eq!(other, Some(ConvergenceState::Converged));
+    for verb in ["status", "explain"] {
+        let (_, said) = plugin(stack, &[verb, "orders"]).await?;
+        assert!(said.contains("kubectl bloodraven reclone orders ord --cold"), "{said}");
+    }
+    let (code, said) = plugin(stack, &["reclone", "orders", "ord", "--cold"]).await?;
+    assert_eq!(code, Some(0), "{said}");
+    let reclone = reclone_ended(stack).await?;
+    assert_eq!(reclone.phase, ReclonePhase::Succeeded, "{reclone:#?}");
+    Ok(())
+}
+
+/// Commits one transaction that no replica receives, and kills the primary.
+async fn killed_with_a_tail(stack: &Stack) -> TestResult {
+    // Convergence would start the replicas' threads again.
+    stack.pause(Program::TopologyManager)?;
+    for site in ["pdx", "ord"] {
+        as_root(stack, site, &["STOP REPLICA IO_THREAD"]).await?;
+    }
+    as_root(stack, "iad", &["CREATE DATABASE tail"]).await?;
+    stack.lab().kill(&mysqld("iad")).await?;
+    stack.resume(Program::TopologyManager).map_err(Into::into)
+}
+
+async fn has_tail(stack: &Stack, site: &str) -> TestResult<bool> {
+    let mut root = stack.lab().mysql(site).await?;
+    let found: Option<String> = root.query_first("SHOW DATABASES LIKE 'tail'").await?;
+    root.disconnect().await?;
+    Ok(found.is_some())
+}
+
+async fn request(stack: &Stack, value: &str) -> TestResult {
+    let annotation = format!("{RECLONE_SITE}={value}");
+    let name = stack.key().name.clone();
+    stack
+        .kubectl(["annotate", "mysqlfailovergroup", &name, &annotation])
+        .await?;
+    Ok(())
+}
+
+async fn answered(stack: &Stack) -> TestResult {
+    let gone = |group: &Group| group.annotation(RECLONE_SITE).is_none();
+    stack.wait_until("the removal of the request", SOON, gone).await?;
+    Ok(())
+}
+
+async fn reclone_ended(stack: &Stack) -> TestResult<Reclone> {
+    let ended = |group: &Group| {
+        let reclone = group.status.reclone.as_deref();
+        reclone.is_some_and(|reclone| reclone.phase.is_terminal())
+    };
+    let group = stack.wait_until("the end of the reclone", COPIED, ended).await?;
+    Ok(group.status.reclone.as_deref().cloned().ok_or("no reclone")?)
+}
+
+fn site<'a>(group: &'a Group, name: &str) -> Option<&'a SiteStatus> {
+    group.status.sites.iter().find(|site| site.name == name)
+}

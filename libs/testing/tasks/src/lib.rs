@@ -1,0 +1,54 @@
+//! Code shared by `cargo xtask` and the binaries that it starts: the command line and the workspace.
+//!
+//! ```text
+//! cargo xtask ─► bloodraven-xtask: layers, test, sim, ledger, images, lab install; servers and builds side by side
+//!                 ├─► bloodraven-generator: schema, crd, reference
+//!                 └─► bloodraven-devtools: lab, cluster, compose, chaos, demo, test emergency --json
+//! ```
+//!
+//! All three binaries parse the same command line, so usage errors are reported before the other two are built.
+
+pub mod cli;
+mod long;
+pub mod metadata;
+pub mod pulse;
+mod workspace;
+
+use std::process::ExitCode;
+
+use clap::Parser as _;
+
+pub use long::{LongTests, PART_VARIABLE, commit_number};
+pub use workspace::{Workspace, remove_package_env};
+
+/// The environment variable for the directory where tests on real servers write their results.
+pub const SITUATIONS_VARIABLE: &str = "BLOODRAVEN_SITUATIONS";
+
+/// The environment variable for the Dragonfly binary that tests use.
+pub const DRAGONFLY_VARIABLE: &str = "BLOODRAVEN_DRAGONFLY";
+
+/// The binaries that the demo starts.
+pub const DEMO_BINARIES: [&str; 10] = [
+    "bloodraven-admission",
+    "bloodraven-status-writer",
+    "bloodraven-fencer",
+    "bloodraven-lag-watcher",
+    "bloodraven-promoter",
+    "bloodraven-dragonfly-promoter",
+    "bloodraven-topology-manager",
+    "bloodraven-publisher",
+    "bloodraven-sidecar",
+    "kubectl-bloodraven",
+];
+
+/// Parses the command line, calls `run`, and prints any error.
+pub fn main(run: impl FnOnce(&Workspace, &cli::Arguments) -> anyhow::Result<()>) -> ExitCode {
+    let arguments = cli::Arguments::parse();
+    match Workspace::find().and_then(|workspace| run(&workspace, &arguments)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}

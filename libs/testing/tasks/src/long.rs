@@ -1,0 +1,121 @@
+//! Selects the long tests to run: all of them, or a tenth that rotates so that ten consecutive commits cover all. A
+//! shallow clone has no commit count, so the commit time is used instead.
+
+use std::fmt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use crate::Workspace;
+
+/// The number of parts that the long tests are split into.
+const PARTS: u64 = 10;
+
+/// The environment variable that selects the part of a test matrix to run: `3/10`, or `all`.
+pub const PART_VARIABLE: &str = "BLOODRAVEN_PART";
+
+/// The selection of long tests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LongTests {
+    /// Everything.
+    All,
+    /// One part, from 1 to 10.
+    Part(u64),
+}
+
+impl LongTests {
+    /// Returns the selection from the command line: all, the given part, or by default the commit's part.
+    #[must_use]
+    pub fn asked_for(workspace: &Workspace, all: bool, part: Option<u64>) -> Self {
+        match (all, part) {
+            (true, _) => Self::All,
+            (false, Some(part)) => Self::Part(part),
+            (false, None) => Self::Part(commit_number(workspace.root()).unwrap_or_default() % PARTS + 1),
+        }
+    }
+
+    /// Whether the item at index `place` is selected. Adjacent items take similar time, so they go to different parts.
+    #[must_use]
+    pub fn has(self, place: u64) -> bool {
+        self == Self::All || self == Self::Part(place % PARTS + 1)
+    }
+
+    /// Returns this part's share of `0..whole`.
+    #[must_use]
+    pub fn of(self, whole: u64) -> std::ops::Range<u64> {
+        match self {
+            Self::All => 0..whole,
+            Self::Part(part) => whole * (part - 1) / PARTS..whole * part / PARTS,
+        }
+    }
+}
+
+impl fmt::Display for LongTests {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::All => f.write_str("all"),
+            Self::Part(part) => write!(f, "{part}/{PARTS}"),
+        }
+    }
+}
+
+/// Returns the commit count of `HEAD`, or its commit time in a shallow clone. Returns `None` without Git, such as in an
+/// unpacked archive.
+#[must_use]
+pub fn commit_number(checkout: &Path) -> Option<u64> {
+    let git = |arguments: &[&str]| {
+        let mut command = Command::new("git");
+        command.args(arguments).current_dir(checkout).stderr(Stdio::null());
+        let output = command.output().ok().filter(|output| output.status.success())?;
+        Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
+    };
+    let number = match git(&["rev-parse", "--is-shallow-repository"])?.as_str() {
+        "false" => git(&["rev-list", "--count", "HEAD"]),
+        _ => git(&["log", "-1", "--format=%ct"]),
+    };
+    number?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The parts cover the range exactly once, even if it does not divide evenly.
+    #[test]
+    fn parts_make_the_whole() {
+        for whole in [3, 71, 20_000] {
+            let parts: Vec<u64> = (1..=PARTS).flat_map(|part| LongTests::Part(part).of(whole)).collect();
+            assert!(parts.iter().copied().eq(0..whole), "{whole}: {parts:?}");
+            assert_eq!(LongTests::All.of(whole), 0..whole);
+        }
+        assert_eq!(LongTests::Part(3).to_string(), "3/10");
+    }
+
+    /// The part depends on the commit count or, in a shallow clone where the count is always one, on the commit time.
+    #[test]
+    fn shallow_clones_take_turns() {
+        let folder = tempfile::tempdir().unwrap();
+        let git = |arguments: &str| {
+            let mut command = Command::new("git");
+            command.args(["-c", "user.name=a", "-c", "user.email=a@example.com"]);
+            command.args(arguments.split(' ')).current_dir(folder.path());
+            // The developer's Git configuration might require signed commits.
+            command.env("GIT_CONFIG_GLOBAL", "/dev/null");
+            let output = command.env("GIT_COMMITTER_DATE", "1700000007 +0000").output().unwrap();
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        };
+        git("init --quiet whole");
+        for message in ["one", "two", "three"] {
+            git(&format!("-C whole commit --quiet --allow-empty --message {message}"));
+        }
+        git("clone --quiet --no-local --depth 1 whole shallow");
+        assert_eq!(commit_number(&folder.path().join("whole")), Some(3));
+        assert_eq!(commit_number(&folder.path().join("shallow")), Some(1_700_000_007));
+    }
+
+    /// `.ci/run` rotates its steps with `cargo xtask part` instead of counting commits itself.
+    #[test]
+    fn the_ci_run_takes_turns_by_the_part() {
+        let script = include_str!("../../../../.ci/run");
+        assert!(script.contains("part=$(cargo xtask part)") && !script.contains("rev-list"));
+    }
+}
