@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use redis::{Client, Connection, cmd};
+use redis::{Client, Connection, RedisError, cmd};
 
 use super::group::{BUDGET, ComposeGroup, INTERVAL};
 use super::pods::SITES;
@@ -16,6 +16,19 @@ impl ComposeGroup<'_> {
     /// Forces Valkey replicas to reconnect, and waits until all links are up. Valkey keeps a connection through a
     /// partition, and TCP backoff can stall it for as long again, so one scenario's fault would leak into the next.
     pub(crate) async fn reconnect_caches(&self) -> anyhow::Result<()> {
+        let began = Instant::now();
+        loop {
+            let result = self.try_reconnect_caches(began).await;
+            // The promoter disconnects every client of a former master, including this one.
+            let disconnected = |error: &anyhow::Error| error.downcast_ref().is_some_and(RedisError::is_io_error);
+            if !result.as_ref().is_err_and(disconnected) || began.elapsed() >= BUDGET {
+                return result;
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    async fn try_reconnect_caches(&self, began: Instant) -> anyhow::Result<()> {
         let mut caches = Vec::new();
         for site in SITES {
             let mut cache = self.cache(site).with_context(|| format!("the cache of {site}"))?;
@@ -29,7 +42,6 @@ impl ComposeGroup<'_> {
             }
             caches.push((site, cache));
         }
-        let began = Instant::now();
         for (site, mut cache) in caches {
             while cmd("INFO")
                 .query::<String>(&mut cache)?
