@@ -38,12 +38,14 @@ spec:
             - {name: BLOODRAVEN_SIDECAR__KEY, value: /etc/sidecar/tls.key}
             - {name: BLOODRAVEN_SIDECAR__AUTHORITY, value: /etc/sidecar/ca.crt}
             - {name: BLOODRAVEN_SIDECAR__STATE_DIR, value: /var/lib/bloodraven}
+          # Use these numbers in Services and NetworkPolicies. Before Kubernetes 1.33, EndpointSlices do not resolve the
+          # named ports of an init container, and neither do some network plugins.
           ports:
             - {name: sidecar, containerPort: 8443}
             - {name: metrics, containerPort: 8080}
           # No readiness probe: a sidecar that cannot reach the API server must not remove the site from its Services.
           livenessProbe:
-            httpGet: {path: /livez, port: metrics}
+            httpGet: {path: /livez, port: 8080}
             failureThreshold: 6
           securityContext:
             # The user of mysqld in the official image, so that the sidecar can use the socket and kill the process.

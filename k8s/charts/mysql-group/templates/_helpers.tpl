@@ -166,7 +166,7 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
     - {name: metrics, containerPort: 8080}
   # No readiness probe: a sidecar that cannot reach the API server must not remove the site from its Services.
   livenessProbe:
-    httpGet: {path: /livez, port: metrics}
+    httpGet: {path: /livez, port: 8080}
     periodSeconds: 10
     timeoutSeconds: 3
     failureThreshold: 6

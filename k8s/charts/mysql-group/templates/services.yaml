@@ -47,8 +47,9 @@ spec:
   ports:
     - {name: mysql, port: 3306, targetPort: mysql}
     - {name: admin, port: 33062, targetPort: admin}
-    - {name: sidecar, port: 8443, targetPort: sidecar}
-    - {name: metrics, port: 8080, targetPort: metrics}
+    # Numeric, because before Kubernetes 1.33 EndpointSlices do not resolve the named ports of an init container.
+    - {name: sidecar, port: 8443, targetPort: 8443}
+    - {name: metrics, port: 8080, targetPort: 8080}
 {{- end }}
 {{- if .Values.serviceMonitor.enabled }}
 ---
