@@ -7,7 +7,7 @@
 {{- $owner := dig "metadata" "annotations" "meta.helm.sh/release-name" "" $found }}
 {{- $space := dig "metadata" "annotations" "meta.helm.sh/release-namespace" "" $found }}
 {{- if or (not $found) (and (eq $owner $.Release.Name) (eq $space $.Release.Namespace)) }}
-{{- $definition := $.Files.Get (printf "files/crds/%s.yaml" $name) | fromYaml }}
+{{- $definition := include "bloodraven.file" (dict "root" $ "path" (printf "files/crds/%s.yaml" $name)) | fromYaml }}
 {{- $kept := dict "helm.sh/resource-policy" "keep" }}
 {{- $_ := set $definition.metadata "annotations" (merge $kept ($definition.metadata.annotations | default dict)) }}
 {{- $_ := set $definition.metadata "labels" (include "bloodraven.labels" $ | fromYaml) }}

@@ -51,7 +51,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- .Files.Get "files/alerts.yaml" | replace "k8s/runbook.md" .Values.prometheusRule.runbookUrl | nindent 2 }}
+  {{- include "bloodraven.file" (dict "root" . "path" "files/alerts.yaml") | replace "k8s/runbook.md" .Values.prometheusRule.runbookUrl | nindent 2 }}
 {{- end }}
 {{- if .Values.grafanaDashboard.enabled }}
 ---
@@ -66,5 +66,5 @@ metadata:
     {{- end }}
 data:
   bloodraven.json: |-
-    {{- .Files.Get "files/dashboard.json" | nindent 4 }}
+    {{- include "bloodraven.file" (dict "root" . "path" "files/dashboard.json") | nindent 4 }}
 {{- end }}

@@ -51,7 +51,7 @@ data:
       routes: $ROUTES
     }
     accounts {
-      {{- .Files.Get "files/nats/permissions.conf" | replace "authorization {" "BLOODRAVEN {\n  jetstream: enabled" | nindent 6 }}
+      {{- include "bloodraven.file" (dict "root" . "path" "files/nats/permissions.conf") | replace "authorization {" "BLOODRAVEN {\n  jetstream: enabled" | nindent 6 }}
     }
 ---
 # The servers must discover each other before they are ready.
@@ -92,7 +92,7 @@ spec:
         {{- $labels | nindent 8 }}
         app.kubernetes.io/component: nats
       annotations:
-        checksum/accounts: {{ printf "%s %s" (.Files.Get "files/nats/permissions.conf") $passwords | sha256sum | quote }}
+        checksum/accounts: {{ printf "%s %s" (include "bloodraven.file" (dict "root" . "path" "files/nats/permissions.conf")) $passwords | sha256sum | quote }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false

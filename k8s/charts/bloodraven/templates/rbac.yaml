@@ -7,7 +7,7 @@
 {{- $programs := include "bloodraven.programs" . | fromYaml -}}
 {{- range $name, $_ := $programs }}
 {{- $rules := list }}
-{{- range splitList "\n---\n" ($.Files.Get (printf "files/rbac/%s.yaml" $name)) }}
+{{- range splitList "\n---\n" (include "bloodraven.file" (dict "root" $ "path" (printf "files/rbac/%s.yaml" $name))) }}
 {{- $object := fromYaml . }}
 {{- if eq $object.kind "ClusterRole" }}
 {{- range $object.rules }}
@@ -63,7 +63,7 @@ metadata:
   name: "{{ $fullname }}-leader"
   labels: {{- $labels | nindent 4 }}
 rules:
-{{- range splitList "\n---\n" (.Files.Get "files/rbac/leader.yaml") }}
+{{- range splitList "\n---\n" (include "bloodraven.file" (dict "root" . "path" "files/rbac/leader.yaml")) }}
 {{- $object := fromYaml . }}
 {{- if eq $object.kind "Role" }}
   {{- toYaml $object.rules | nindent 2 }}
@@ -94,7 +94,7 @@ metadata:
   name: "{{ .Release.Namespace }}-{{ $fullname }}-node-taints"
   labels: {{- $labels | nindent 4 }}
 rules:
-{{- range splitList "\n---\n" (.Files.Get "files/optional/node-taints.yaml") }}
+{{- range splitList "\n---\n" (include "bloodraven.file" (dict "root" . "path" "files/optional/node-taints.yaml")) }}
 {{- $object := fromYaml . }}
 {{- if eq $object.kind "ClusterRole" }}
   {{- toYaml $object.rules | nindent 2 }}

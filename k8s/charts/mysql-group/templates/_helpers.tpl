@@ -21,6 +21,15 @@ app.kubernetes.io/part-of: {{ .Release.Name | quote }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | quote }}
 {{- end -}}
 
+{{/* The content of a file in the chart. Takes a dict of `root` and `path`. Helm itself reads a missing file as empty. */}}
+{{- define "mysql-group.file" -}}
+{{- $content := .root.Files.Get .path -}}
+{{- if not (trim $content) -}}
+{{- fail (printf "the chart's file %s is missing or empty, so this copy of the chart is incomplete. Install from the packaged chart or from a complete checkout" .path) -}}
+{{- end -}}
+{{- $content -}}
+{{- end -}}
+
 {{/* An image reference, by digest if set, otherwise by tag. Takes a dict of `image` and the default `tag`. */}}
 {{- define "mysql-group.image" -}}
 {{- if .image.digest -}}

@@ -13,7 +13,7 @@ metadata:
   name: {{ $fullname | quote }}
   labels: {{- $labels | nindent 4 }}
 rules:
-{{- range splitList "\n---\n" (.Files.Get "files/sidecar-rights.yaml") }}
+{{- range splitList "\n---\n" (include "mysql-group.file" (dict "root" . "path" "files/sidecar-rights.yaml")) }}
 {{- $object := fromYaml . }}
 {{- if eq $object.kind "ClusterRole" }}
 {{- range $rule := $object.rules }}

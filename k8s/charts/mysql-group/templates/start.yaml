@@ -6,9 +6,9 @@ metadata:
   labels: {{- include "mysql-group.labels" . | nindent 4 }}
 data:
   start.sh: |-
-    {{- .Files.Get "files/start.sh" | nindent 4 }}
+    {{- include "mysql-group.file" (dict "root" . "path" "files/start.sh") | nindent 4 }}
   guard.sql: |-
-    {{- .Files.Get "files/guard.sql" | nindent 4 }}
+    {{- include "mysql-group.file" (dict "root" . "path" "files/guard.sql") | nindent 4 }}
   my.cnf: |
     [mysqld]
     datadir = /var/lib/mysql
