@@ -10,6 +10,10 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
+# Leave runAsUser, runAsGroup and fsGroup out of all pods, for platforms that assign them, such as OpenShift. See
+# k8s/docs/security.md.
+omitUserIds: false
+
 # Namespace of the groups to manage. Default: the release namespace.
 groupsNamespace: ""
 # Manage groups in all namespaces, using ClusterRoles instead of Roles. Anyone who can edit a group can then send the controllers'

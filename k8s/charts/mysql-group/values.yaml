@@ -38,7 +38,8 @@ mysql:
     tag: "8.4"
     digest: ""
     pullPolicy: IfNotPresent
-  # Owner of the data files: the `mysql` user in the official image.
+  # User and group ID of mysqld and the sidecar, and owner of the data files: the `mysql` user in the official image.
+  # With null, the servers' pods have no IDs, as with omitUserIds.
   uid: 999
   # Options for the [mysqld] section, such as `innodb_buffer_pool_size: 4G`.
   settings: {}
@@ -91,6 +92,10 @@ sidecar:
     limits:
       memory: 128Mi
 imagePullSecrets: []
+
+# Leave runAsUser, runAsGroup and fsGroup out of all pods, for platforms that assign them, such as OpenShift. See
+# k8s/docs/security.md.
+omitUserIds: false
 
 certificates:
   # Issue and renew the certificates with cert-manager, using the Issuers of controllers.release; enable it in that

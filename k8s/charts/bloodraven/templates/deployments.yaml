@@ -47,12 +47,7 @@ spec:
       # Service link variables would be mistaken for configuration.
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
+        {{- include "bloodraven.podSecurityContext" (dict "root" $ "id" 65532) | nindent 8 }}
       containers:
         - name: {{ $name | quote }}
           image: {{ include "bloodraven.image" (dict "image" $.Values.image "tag" $.Chart.AppVersion) | quote }}

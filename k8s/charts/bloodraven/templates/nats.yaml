@@ -103,12 +103,7 @@ spec:
       priorityClassName: {{ . | quote }}
       {{- end }}
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
+        {{- include "bloodraven.podSecurityContext" (dict "root" $ "id" 65532) | nindent 8 }}
       containers:
         - name: nats
           image: {{ include "bloodraven.image" (dict "image" .Values.nats.image) | quote }}

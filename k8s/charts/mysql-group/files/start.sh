@@ -42,6 +42,11 @@ for file in /etc/mysql-controllers/password /etc/mysql-controllers/replication-p
         say "$file is missing or empty: look at the Secret that it comes from" >&2
         exit 1
     fi
+    # An unreadable file would otherwise become an empty password.
+    if [ ! -r "$file" ]; then
+        say "$file is not readable because the pod has no fsGroup: set mysql.uid and omitUserIds=false, unless the platform assigns IDs" >&2
+        exit 1
+    fi
 done
 
 {

@@ -87,12 +87,7 @@ spec:
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 999
-        runAsGroup: 999
-        fsGroup: 999
-        seccompProfile:
-          type: RuntimeDefault
+        {{- include "mysql-group.podSecurityContext" (dict "root" $ "id" 999) | nindent 8 }}
       containers:
         - name: cache
           image: {{ include "mysql-group.image" (dict "image" $image) | quote }}

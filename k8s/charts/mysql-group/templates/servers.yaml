@@ -55,13 +55,8 @@ spec:
       priorityClassName: {{ . | quote }}
       {{- end }}
       securityContext:
-        runAsNonRoot: true
-        runAsUser: {{ int64 $.Values.mysql.uid }}
-        runAsGroup: {{ int64 $.Values.mysql.uid }}
-        fsGroup: {{ int64 $.Values.mysql.uid }}
+        {{- include "mysql-group.podSecurityContext" (dict "root" $ "id" $.Values.mysql.uid) | nindent 8 }}
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
       initContainers:
         - name: start
           image: {{ $image | quote }}
