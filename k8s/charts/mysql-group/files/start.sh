@@ -6,6 +6,7 @@
 set -eu
 data=/var/lib/mysql
 first=/run/start/first.sql
+zones=/run/start/time-zones.sql
 umask 077
 
 # As it is: some shells' echo reads backslashes.
@@ -34,6 +35,35 @@ account() {
     password=$(quoted "$(cat "$3")")
     say "CREATE USER IF NOT EXISTS $name IDENTIFIED BY $password;"
     say "ALTER USER $name IDENTIFIED BY $password;"
+}
+
+# Prints statements that fill the time zone tables from the image, or with UTC alone if the image has no time zones.
+#
+# Only mysqld can tell whether the tables are filled, and an init file cannot skip statements. So temporary tables of the same names hide
+# the real ones and take the rows, unless the server needs them. This keeps time zones that an administrator loaded.
+print_time_zone_sql() {
+    if [ -e /usr/share/zoneinfo/UTC ] && load=$(mysql_tzinfo_to_sql /usr/share/zoneinfo); then
+        # A single zone is the UTC that was added for an image without time zones.
+        enough=2
+    else
+        say "cannot load time zones: the image needs /usr/share/zoneinfo and mysql_tzinfo_to_sql. Only UTC is added" >&2
+        enough=1
+        load="START TRANSACTION;
+INSERT INTO time_zone (Use_leap_seconds) VALUES ('N');
+INSERT INTO time_zone_name VALUES ('UTC', LAST_INSERT_ID());
+INSERT INTO time_zone_transition_type VALUES (LAST_INSERT_ID(), 0, 0, 0, 'UTC');
+COMMIT;"
+    fi
+    # Strict mode would reject the overlong abbreviation that some releases of tzdata have (MySQL bug 20545).
+    say "SET SESSION sql_log_bin = 0, sql_mode = '', sql_require_primary_key = OFF;"
+    say "USE mysql;"
+    say "SET @is_loaded = (SELECT COUNT(*) FROM time_zone_name) >= $enough;"
+    for table in time_zone time_zone_name time_zone_transition time_zone_transition_type; do
+        say "SET @hide = IF(@is_loaded, 'CREATE TEMPORARY TABLE $table ENGINE = InnoDB SELECT * FROM $table LIMIT 0', 'DO 0');"
+        say "PREPARE hide FROM @hide;"
+        say "EXECUTE hide;"
+    done
+    say "$load"
 }
 
 for file in /etc/mysql-controllers/password /etc/mysql-controllers/replication-password \
@@ -76,6 +106,10 @@ if [ ! -e "$data/binlog.index" ] && [ -n "${APP_DATABASE:-}" ]; then
     } >> "$first"
 fi
 
+# mysqld runs the init file before it accepts connections, and stays read-only for all other sessions.
+print_time_zone_sql > "$zones"
+cat "$zones" >> "$first"
+
 if [ -d "$data/mysql" ] && [ ! -e "$data/.unfinished" ]; then
     exit 0
 fi
@@ -85,5 +119,6 @@ if [ -e "$data/.unfinished" ]; then
     rm -rf "${data:?}"/*
 fi
 : > "$data/.unfinished"
-mysqld --defaults-file=/etc/mysql-start/my.cnf --initialize-insecure --skip-log-bin
+# mysqld resolves a named default_time_zone before it runs the init file, so a new server needs the zones now.
+mysqld --defaults-file=/etc/mysql-start/my.cnf --initialize-insecure --skip-log-bin --default-time-zone=SYSTEM --init-file="$zones"
 rm "$data/.unfinished"
