@@ -20,6 +20,10 @@ spec:
       securityContext:
         fsGroup: 999
         fsGroupChangePolicy: OnRootMismatch
+      # Keeps the server on its node if the group has a taintNodeSelector. A patch replaces the whole list, so add the
+      # tolerations that your StatefulSet already has.
+      tolerations:
+        - {key: shipstream.io/db-readonly-orders, operator: Exists, effect: NoExecute}
       initContainers:
         - name: bloodraven-sidecar
           image: bloodraven:0.1.0

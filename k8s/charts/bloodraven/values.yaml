@@ -40,6 +40,11 @@ resources:
 
 # Spread each controller's pods across nodes: `preferred`, `required` or `none`.
 antiAffinity: preferred
+# A podAntiAffinity here replaces antiAffinity.
+affinity: {}
+# Replaces the default, which prefers different zones (topology.kubernetes.io/zone) but never leaves a pod pending. A
+# constraint without a labelSelector selects the pods of the same controller.
+topologySpreadConstraints: []
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
@@ -112,6 +117,9 @@ readableSecrets:
 # Allow the publisher to taint nodes, for groups with spec.sites[].taintNodeSelector. Requires permission to create
 # ClusterRoles.
 nodeTaints: false
+# Names of the groups whose node taints the controllers and NATS tolerate, so that they do not all move to the primary's
+# site. Default: with nodeTaints, they tolerate every NoExecute taint, but still leave a failed node after five minutes.
+nodeTaintGroups: []
 
 # Existing NATS servers, used when nats.enabled is false.
 bus:
@@ -157,6 +165,15 @@ nats:
       memory: 64Mi
     limits:
       memory: 512Mi
+  # Like the top-level values of the same names, for the NATS pods.
+  podLabels: {}
+  podAnnotations: {}
+  topologySpreadConstraints: []
+  affinity: {}
+  # These three default to the top-level values.
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
 
 networkPolicies:
   # Allow only the controllers to reach NATS, and only metrics scrapes and probes to reach the controllers. Egress from

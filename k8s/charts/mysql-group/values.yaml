@@ -4,8 +4,11 @@
 group: ""
 
 # The sites. At least two must be PrimaryCandidate (can become primary). DisasterRecovery keeps a copy of the data, and
-# ReadOnly serves reads. You can add a site at any position, but never remove or rename one. Each site may have
-# `nodeSelector`, `tolerations` and `lbIP` (the DNS record's address while the site is primary).
+# ReadOnly serves reads. You can add a site at any position, but never remove or rename one. Each site may have:
+#   nodeSelector, tolerations, affinity: where its server and cache run, in addition to the values of the same names below.
+#   lbIP: the DNS record's address while the site is primary.
+#   taintNodeSelector: the labels of the nodes that applications must leave while the site is not primary. Needs
+#     nodeTaints=true in the bloodraven chart; see k8s/docs/routing.md.
 sites:
   - name: iad
     role: PrimaryCandidate
@@ -32,7 +35,8 @@ controllers:
   replicationUser: replication
 
 mysql:
-  # MySQL 8.4 LTS or 9.x: the official image, or any with mysqld, mysqladmin and /bin/sh.
+  # MySQL 8.4 LTS or 9.x: the official image, or any with mysqld, mysqladmin and /bin/sh. Empty time zone tables are
+  # filled from the image when a server starts. Without /usr/share/zoneinfo and mysql_tzinfo_to_sql, they get only UTC.
   image:
     repository: mysql
     tag: "8.4"
@@ -141,6 +145,14 @@ cache:
   storage:
     size: 1Gi
     className: ""
+  # Like the top-level values of the same names, for the caches' pods.
+  topologySpreadConstraints: []
+  affinity: {}
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+  podLabels: {}
+  podAnnotations: {}
 
 networkPolicies:
   # For default-deny namespaces: allow all clients to reach the server, sidecar and cache ports, and allow all egress
@@ -153,5 +165,17 @@ serviceMonitor:
   interval: 15s
   labels: {}
 
-podAnnotations: {}
+# Scheduling and metadata of the servers' pods. The caches have their own values under `cache`.
+# Replaces the default, which prefers different zones (topology.kubernetes.io/zone) but never leaves a pod pending. A
+# constraint without a labelSelector selects the group's servers. Use DoNotSchedule only if the existing volumes are
+# in different zones.
+topologySpreadConstraints: []
+# A podAntiAffinity replaces the default, which prefers different nodes. A site's nodeAffinity, podAffinity or
+# podAntiAffinity replaces the one here.
+affinity: {}
+nodeSelector: {}
+# The group's own node taint is always tolerated.
+tolerations: []
 priorityClassName: ""
+podLabels: {}
+podAnnotations: {}

@@ -168,6 +168,11 @@ cannot know the path on other servers.
 {{- if and .Values.allNamespaces .Values.groupsNamespace -}}
 {{- fail "allNamespaces manages all namespaces: leave groupsNamespace empty" -}}
 {{- end -}}
+{{- range $key, $_ := .Values.nats.podLabels -}}
+{{- if hasKey (include "bloodraven.labels" $ | fromYaml) $key | or (has $key (list "app.kubernetes.io/component" "app.kubernetes.io/part-of")) -}}
+{{- fail (printf "nats.podLabels: the label %s is reserved for the chart; use another key" $key) -}}
+{{- end -}}
+{{- end -}}
 {{- $settings := dict "settings" .Values.settings -}}
 {{- range $name, $own := .Values.programs }}{{ $_ := set $settings (printf "programs.%s.settings" $name) (($own | default dict).settings | default dict) }}{{ end -}}
 {{- range $place, $keys := $settings -}}

@@ -184,33 +184,10 @@ spec:
             secretName: {{ include "bloodraven.controllersSecret" $ | quote }}
             defaultMode: 0440
         {{- end }}
-      {{- if ne $.Values.antiAffinity "none" }}
-      affinity:
-        podAntiAffinity:
-          {{- if eq $.Values.antiAffinity "required" }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  {{- $selector | nindent 18 }}
-                  app.kubernetes.io/component: {{ $name | quote }}
-          {{- else }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    {{- $selector | nindent 20 }}
-                    app.kubernetes.io/component: {{ $name | quote }}
-          {{- end }}
-      {{- end }}
-      {{- with $.Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with $.Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- $peers := set (fromYaml $selector) "app.kubernetes.io/component" $name }}
+      {{- /* During a rolling update, the pods that are about to stop must not count toward a zone. */}}
+      {{- $revision := ternary (list "pod-template-hash") (list) (semverCompare ">=1.27.0-0" $.Capabilities.KubeVersion.Version) }}
+      {{- include "bloodraven.scheduling" (dict "root" $ "own" $.Values "peers" $peers "hosts" ($.Values.antiAffinity | default "preferred") "matchLabelKeys" $revision) | nindent 6 }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -91,15 +91,21 @@ spec:
       labels:
         {{- $labels | nindent 8 }}
         app.kubernetes.io/component: nats
+        {{- with .Values.nats.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       annotations:
         checksum/accounts: {{ printf "%s %s" (include "bloodraven.file" (dict "root" . "path" "files/nats/permissions.conf")) $passwords | sha256sum | quote }}
+        {{- with .Values.nats.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.priorityClassName }}
+      {{- with .Values.nats.priorityClassName | default .Values.priorityClassName }}
       priorityClassName: {{ . | quote }}
       {{- end }}
       securityContext:
@@ -159,22 +165,8 @@ spec:
         - name: data
           emptyDir: {}
         {{- end }}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    {{- $selector | nindent 20 }}
-                    app.kubernetes.io/component: nats
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- $peers := set (fromYaml $selector) "app.kubernetes.io/component" "nats" }}
+      {{- include "bloodraven.scheduling" (dict "root" $ "own" .Values.nats "peers" $peers "hosts" "preferred") | nindent 6 }}
   {{- if .Values.nats.storage.enabled }}
   # Deleting the volumes loses only the history of past runs.
   persistentVolumeClaimRetentionPolicy:

@@ -153,6 +153,13 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
 {{- fail (printf "sidecar.settings.%s: this password would be visible to anyone who can read pods. The sidecar gets its password from accounts.existingSecret" $key) -}}
 {{- end -}}
 {{- end -}}
+{{- range $place, $labels := dict "podLabels" .Values.podLabels "cache.podLabels" .Values.cache.podLabels -}}
+{{- range $key, $_ := $labels -}}
+{{- if or (hasPrefix "shipstream.io/" $key) (has $key (list "app.kubernetes.io/name" "app.kubernetes.io/instance")) -}}
+{{- fail (printf "%s: the label %s is reserved, because Services and controllers select pods by it; use another key" $place $key) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
 {{- if hasKey .Values.spec "sites" -}}
 {{- fail "spec.sites: list the sites in the top-level value `sites` instead" -}}
 {{- end -}}

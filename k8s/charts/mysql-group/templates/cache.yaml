@@ -38,6 +38,7 @@ spec:
   ports:
     - {name: cache, port: 6379, targetPort: cache}
 {{- range .Values.sites }}
+{{- $isRolling := include "mysql-group.rollsCache" (dict "root" $ "site" .name) }}
 {{- include "mysql-group.checkStorage" (dict "root" $ "name" (printf "cache-%s-%s" $group .name) "storage" $.Values.cache.storage "key" "cache.storage") }}
 ---
 apiVersion: v1
@@ -63,20 +64,29 @@ metadata:
 spec:
   replicas: 1
   # An upgrade must not restart all caches at once: see k8s/docs/install.md for the order.
-  {{- if not (include "mysql-group.rollsCache" (dict "root" $ "site" .name)) }}
+  {{- if not $isRolling }}
   updateStrategy:
     type: OnDelete
     rollingUpdate: null
   {{- end }}
   serviceName: "cache-{{ $group }}-{{ .name }}"
   selector:
-    matchLabels: &labels
+    matchLabels:
       app.kubernetes.io/name: dragonfly
       app.kubernetes.io/instance: {{ $group | quote }}
       shipstream.io/site: {{ .name | quote }}
   template:
     metadata:
-      labels: *labels
+      labels:
+        app.kubernetes.io/name: dragonfly
+        app.kubernetes.io/instance: {{ $group | quote }}
+        shipstream.io/site: {{ .name | quote }}
+        {{- with $.Values.cache.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      {{- with $.Values.cache.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -85,6 +95,9 @@ spec:
       {{- end }}
       {{- with $.Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with $.Values.cache.priorityClassName }}
+      priorityClassName: {{ . | quote }}
       {{- end }}
       securityContext:
         {{- include "mysql-group.podSecurityContext" (dict "root" $ "id" 999) | nindent 8 }}
@@ -135,11 +148,10 @@ spec:
               drop: [ALL]
           volumeMounts:
             - {name: data, mountPath: /data}
-      {{- with .nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
+      {{- /* A cache that still has the RollingUpdate strategy gets no defaults, because a changed pod template would restart all caches at once. */}}
+      {{- $peers := dict "app.kubernetes.io/name" "dragonfly" "app.kubernetes.io/instance" $group }}
+      {{- with include "mysql-group.scheduling" (dict "root" $ "site" . "own" $.Values.cache "peers" $peers "defaults" (not $isRolling)) }}
+      {{- . | nindent 6 }}
       {{- end }}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Delete

@@ -15,6 +15,7 @@
 {{- range .Values.sites -}}
 {{- $site := dict "name" .name "role" .role "host" (printf "%s-%s.%s.svc" $fullname .name $.Release.Namespace) "adminPort" 33062 -}}
 {{- with .lbIP }}{{ $_ := set $site "lbIP" . }}{{ end -}}
+{{- with .taintNodeSelector }}{{ $_ := set $site "taintNodeSelector" . }}{{ end -}}
 {{- if $.Values.cache.enabled -}}
 {{- $_ := set $site "dragonfly" (dict "host" (printf "cache-%s-%s.%s.svc" $group .name $.Release.Namespace)) -}}
 {{- end -}}

@@ -35,6 +35,9 @@ spec:
       labels:
         {{- $selector | nindent 8 }}
         shipstream.io/site: {{ $site.name | quote }}
+        {{- with $.Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       annotations:
         checksum/config: {{ include (print $.Template.BasePath "/start.yaml") $ | sha256sum | quote }}
         {{- with $.Values.podAnnotations }}
@@ -161,21 +164,7 @@ spec:
                   items:
                     - path: namespace
                       fieldRef: {fieldPath: metadata.namespace}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    {{- $selector | nindent 20 }}
-      {{- with $site.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with $site.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "mysql-group.scheduling" (dict "root" $ "site" $site "own" $.Values "peers" (fromYaml $selector) "defaults" true) | nindent 6 }}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: {{ ternary "Delete" "Retain" $.Values.mysql.storage.deleteWithRelease | quote }}
     whenScaled: Retain
