@@ -37,7 +37,7 @@ fn no_cache_erases_its_replicas() {
 }
 
 /// Copies a chart and follows its symbolic links.
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let path = entry.unwrap().path();
@@ -62,6 +62,7 @@ async fn an_upgrade_restarts_no_cache() {
     let current = std::fs::read_to_string(&template).unwrap();
     let (before, rest) = current.split_once("  # An upgrade must not restart").unwrap();
     let (_, after) = rest.split_once("  serviceName:").unwrap();
+    let after = after.replace("(not $isRolling)", "false");
     std::fs::write(&template, format!("{before}  serviceName:{after}")).unwrap();
     let earlier = [earlier.to_str().unwrap(), "shop"];
     let strategies = || {
@@ -69,16 +70,23 @@ async fn an_upgrade_restarts_no_cache() {
         let names = ["cache-orders-iad", "cache-orders-pdx", "cache-orders-ord"];
         server.kubectl(&[&["--namespace=shop", "get", "statefulsets", path], &names[..]].concat())
     };
+    let scheduling = || {
+        let path = "--output=jsonpath={..affinity}{..topologySpreadConstraints}{..tolerations}";
+        server.kubectl(&["--namespace=shop", "get", "statefulset", "cache-orders-iad", path])
+    };
 
     server.install("orders", earlier, &[ENABLED]).unwrap();
     assert_eq!(strategies(), "RollingUpdate RollingUpdate RollingUpdate");
     let notes = server.install("orders", CHART, &[ENABLED]).unwrap();
+    // Release a1a64ec has no scheduling defaults, and adding them would restart these caches.
+    assert_eq!(scheduling(), "");
     let commands = notes.lines().filter_map(|line| line.trim().strip_prefix("kubectl "));
     for patch in commands.filter(|command| command.contains(" patch ")) {
         server.kubectl(&patch.split(' ').map(|word| word.trim_matches('\'')).collect::<Vec<_>>());
     }
     let notes = server.install("orders", CHART, &[ENABLED]).unwrap();
     assert!(!notes.contains(" patch "), "{notes}");
+    assert!(scheduling().contains("topology.kubernetes.io/zone"));
     assert_eq!(strategies(), ON_DELETE);
 
     let delete = || server.kubectl(&["--namespace=shop", "delete", "statefulsets", "--all"]);

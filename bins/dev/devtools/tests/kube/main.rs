@@ -4,6 +4,7 @@
 
 mod caches;
 mod objects;
+mod pods;
 mod values;
 
 use std::path::{Path, PathBuf};

@@ -76,6 +76,9 @@ const RENDERINGS: [(&str, [&str; 3], &[&str]); 11] = [
             "serviceMonitor.enabled=true",
             "certificates.certManager=true",
             "spec.durability=SemiSync",
+            "omitUserIds=true",
+            "sites[0].name=iad,sites[0].role=PrimaryCandidate,sites[0].taintNodeSelector.site=iad",
+            "sites[1].name=pdx,sites[1].role=PrimaryCandidate,sites[1].taintNodeSelector.site=pdx",
         ],
     ),
     (

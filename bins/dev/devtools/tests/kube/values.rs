@@ -2,10 +2,29 @@
 
 use std::collections::BTreeMap;
 
+use crate::caches::copy;
 use crate::{charts, helm, text};
 
 /// Invalid values, each with a fragment of the expected error.
-const REFUSED: [(&str, &str, &str); 16] = [
+const REFUSED: [(&str, &str, &str); 21] = [
+    // A null would be rendered as 0.
+    ("bloodraven", "replicas=null", "replicas"),
+    (
+        "mysql-group",
+        "mysql.terminationGracePeriodSeconds=null",
+        "terminationGracePeriodSeconds",
+    ),
+    ("mysql-group", "cache.dragonfly.threads=null", "threads"),
+    (
+        "mysql-group",
+        "podLabels.shipstream\\.io/role=primary",
+        "shipstream.io/role",
+    ),
+    (
+        "bloodraven",
+        "nats.podLabels.app\\.kubernetes\\.io/component=x",
+        "nats.podLabels",
+    ),
     ("bloodraven", "nats.enabled=false", "bus.urls"),
     ("bloodraven", "replica=3", "replica"),
     ("bloodraven", "programs.fence.replicas=2", "fencer"),
@@ -154,6 +173,44 @@ fn impossible_values_are_refused() {
         let output = helm(&["template", "orders"], [chart, "shop"], &[value]);
         let said = text(&output.stderr);
         assert!(!output.status.success() && said.contains(word), "{value}: {said}");
+    }
+}
+
+/// A chart does not render if a file that it includes is empty or missing, and the error names the file.
+#[test]
+fn incomplete_charts_are_refused() {
+    let optional = "nodeTaints=true,prometheusRule.enabled=true,grafanaDashboard.enabled=true";
+    let controllers = [
+        "files/alerts.yaml",
+        "files/dashboard.json",
+        "files/crds/mysqlfailovergroups.shipstream.io.yaml",
+        "files/nats/permissions.conf",
+        "files/optional/node-taints.yaml",
+        "files/rbac/fencer.yaml",
+        "files/rbac/leader.yaml",
+    ];
+    let group = ["files/guard.sql", "files/start.sh", "files/sidecar-rights.yaml"];
+    for (chart, values, files) in [
+        ("bloodraven", &[optional][..], &controllers[..]),
+        ("mysql-group", &[], &group),
+    ] {
+        for file in files {
+            let directory = tempfile::tempdir().unwrap();
+            copy(&charts().join(chart), directory.path());
+            let assert_refused = || {
+                let output = helm(
+                    &["template", "orders"],
+                    [directory.path().to_str().unwrap(), "shop"],
+                    values,
+                );
+                let error = text(&output.stderr);
+                assert!(!output.status.success() && error.contains(file), "{file}: {error}");
+            };
+            std::fs::write(directory.path().join(file), "\n").unwrap();
+            assert_refused();
+            std::fs::remove_file(directory.path().join(file)).unwrap();
+            assert_refused();
+        }
     }
 }
 

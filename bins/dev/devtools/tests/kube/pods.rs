@@ -1,0 +1,143 @@
+//! The ports, scheduling and user IDs of the charts' pods.
+
+use serde_json::{Value, json};
+
+use crate::{helm, text};
+
+const CACHE: &str = "cache.enabled=true";
+
+fn render_objects(chart: &str, values: &[&str]) -> Vec<Value> {
+    let output = helm(
+        &["template", "orders", "--kube-version=1.29.0"],
+        [chart, "shop"],
+        values,
+    );
+    assert!(output.status.success(), "{values:?}: {}", text(&output.stderr));
+    let rendered = text(&output.stdout);
+    let objects = rendered.split("\n---\n").filter(|object| object.contains("\nkind: "));
+    objects.map(|object| serde_saphyr::from_str(object).unwrap()).collect()
+}
+
+/// The pod templates of a chart's Deployments and StatefulSets.
+fn render_pods(chart: &str, values: &[&str]) -> Vec<Value> {
+    let objects = render_objects(chart, values);
+    let pods = objects.iter().filter_map(|object| object.pointer("/spec/template"));
+    let pods: Vec<Value> = pods.cloned().collect();
+    assert!(!pods.is_empty());
+    pods
+}
+
+/// The pod templates of both charts, with the caches.
+fn render_all_pods(values: &[&str]) -> Vec<Value> {
+    let group = render_pods("mysql-group", &[values, &[CACHE]].concat());
+    [render_pods("bloodraven", values), group].concat()
+}
+
+/// Services and the probe refer to the native sidecar's ports by number, as Kubernetes 1.29 to 1.32 require.
+#[test]
+fn sidecar_ports_are_numeric() {
+    let objects = render_objects("mysql-group", &[]);
+    let find = |kind: &str| {
+        let is_wanted = |object: &&Value| object["kind"] == kind && object["metadata"]["name"] == "mysql-orders-iad";
+        objects.iter().find(is_wanted).unwrap()
+    };
+    let sidecar = &find("StatefulSet")["spec"]["template"]["spec"]["initContainers"][1];
+    assert_eq!(sidecar["livenessProbe"]["httpGet"]["port"], 8080);
+    let published = find("Service")["spec"]["ports"].as_array().unwrap();
+    for port in sidecar["ports"].as_array().unwrap() {
+        let service_port = published.iter().find(|other| other["name"] == port["name"]).unwrap();
+        assert_eq!(service_port["targetPort"], port["containerPort"]);
+    }
+}
+
+/// Every pod prefers another zone than its peers at all sites, and no default can leave it pending.
+#[test]
+fn pods_prefer_different_zones() {
+    for pod in render_all_pods(&[]) {
+        let constraint = &pod["spec"]["topologySpreadConstraints"][0];
+        assert_eq!(constraint["topologyKey"], "topology.kubernetes.io/zone", "{pod}");
+        assert_eq!(constraint["whenUnsatisfiable"], "ScheduleAnyway", "{pod}");
+        for (key, value) in constraint["labelSelector"]["matchLabels"].as_object().unwrap() {
+            assert_ne!(key, "shipstream.io/site");
+            assert_eq!(&pod["metadata"]["labels"][key], value, "{pod}");
+        }
+        assert!(!pod["spec"]["affinity"].to_string().contains("required"), "{pod}");
+    }
+}
+
+/// The scheduling and metadata values reach the controllers, NATS, the servers and the caches.
+#[test]
+fn scheduling_values_reach_every_pod() {
+    let values = [
+        "topologySpreadConstraints[0].maxSkew=2",
+        "topologySpreadConstraints[0].topologyKey=rack",
+        "topologySpreadConstraints[0].whenUnsatisfiable=DoNotSchedule",
+        "affinity.nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].weight=7",
+        "nodeSelector.pool=db",
+        "tolerations[0].key=dedicated",
+        "priorityClassName=high",
+        "podLabels.team=shop",
+        "podAnnotations.note=kept",
+    ];
+    for (chart, section) in [("bloodraven", "nats"), ("mysql-group", "cache")] {
+        let both = values.map(|value| format!("{value},{section}.{value}")).join(",");
+        for pod in render_pods(chart, &[&both, &format!("{section}.enabled=true")]) {
+            let spec = &pod["spec"];
+            let constraints = spec["topologySpreadConstraints"].as_array().unwrap();
+            assert_eq!(constraints.len(), 1, "{pod}");
+            assert_eq!(constraints[0]["topologyKey"], "rack");
+            assert!(constraints[0]["labelSelector"].is_object(), "{pod}");
+            assert!(spec["affinity"]["nodeAffinity"].is_object(), "{pod}");
+            assert!(spec["affinity"]["podAntiAffinity"].is_object(), "{pod}");
+            assert_eq!(spec["nodeSelector"], json!({ "pool": "db" }));
+            assert!(spec["tolerations"].to_string().contains("dedicated"), "{pod}");
+            assert_eq!(spec["priorityClassName"], "high");
+            assert_eq!(pod["metadata"]["labels"]["team"], "shop");
+            assert_eq!(pod["metadata"]["annotations"]["note"], "kept");
+        }
+    }
+}
+
+/// The servers, the caches, the controllers and NATS tolerate the group's node taint.
+#[test]
+fn pods_tolerate_the_node_taint() {
+    let own = json!([{ "key": "shipstream.io/db-readonly-orders", "operator": "Exists", "effect": "NoExecute" }]);
+    let controllers = render_pods("bloodraven", &["nodeTaints=true", "nodeTaintGroups={orders}"]);
+    for pod in [controllers, render_pods("mysql-group", &[CACHE])].concat() {
+        assert_eq!(pod["spec"]["tolerations"], own);
+    }
+    for pod in render_pods("bloodraven", &["nodeTaints=true"]) {
+        let (last, failed_node) = pod["spec"]["tolerations"].as_array().unwrap().split_last().unwrap();
+        assert_eq!(last, &json!({ "operator": "Exists", "effect": "NoExecute" }));
+        let seconds: Vec<&Value> = failed_node.iter().map(|each| &each["tolerationSeconds"]).collect();
+        assert_eq!(seconds, [&json!(300), &json!(300)]);
+    }
+}
+
+/// A site's `taintNodeSelector` reaches the group's spec.
+#[test]
+fn the_chart_enables_node_taints() {
+    let sites = [
+        "sites[0].name=iad,sites[0].role=PrimaryCandidate,sites[0].taintNodeSelector.site=east",
+        "sites[1].name=pdx,sites[1].role=PrimaryCandidate",
+    ];
+    let objects = render_objects("mysql-group", &sites);
+    let group = objects.iter().find(|object| object["kind"] == "MysqlFailoverGroup");
+    let site = &group.unwrap()["spec"]["sites"][0];
+    assert_eq!(site["taintNodeSelector"], json!({ "site": "east" }));
+}
+
+/// User and group IDs are left out on request, and stay if the value is absent, as after `--reuse-values`.
+#[test]
+fn user_ids_can_be_omitted() {
+    let omitted = render_all_pods(&["omitUserIds=true"]);
+    for pod in [omitted, render_pods("mysql-group", &["mysql.uid=null"])].concat() {
+        assert_eq!(pod["spec"]["securityContext"]["runAsNonRoot"], true);
+        for field in ["runAsUser", "runAsGroup", "fsGroup"] {
+            assert!(!pod.to_string().contains(&format!("\"{field}\"")), "{pod}");
+        }
+    }
+    for pod in render_all_pods(&["omitUserIds=null"]) {
+        assert!(pod["spec"]["securityContext"]["runAsUser"].as_u64() > Some(0), "{pod}");
+    }
+}
