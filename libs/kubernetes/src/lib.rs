@@ -29,6 +29,7 @@ mod rights;
 mod secrets;
 mod store;
 mod taints;
+mod tolerations;
 mod watch;
 
 pub use cache::{KubernetesCaches, PasswordError};

@@ -15,11 +15,11 @@ use crate::failure::Failure;
 use crate::requests::{patch_params, within};
 
 /// The label of a pod's site.
-const SITE: &str = "shipstream.io/site";
+pub(crate) const SITE: &str = "shipstream.io/site";
 /// The label for a pod's application. It distinguishes MySQL pods from cache pods of the same group and site.
-const NAME: &str = "app.kubernetes.io/name";
+pub(crate) const NAME: &str = "app.kubernetes.io/name";
 /// The label of a pod's group.
-const INSTANCE: &str = "app.kubernetes.io/instance";
+pub(crate) const INSTANCE: &str = "app.kubernetes.io/instance";
 /// Timeout for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 

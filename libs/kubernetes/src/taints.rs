@@ -23,11 +23,12 @@ use serde_json::{Value, json};
 use crate::failure::Failure;
 use crate::pods::{format_selector, with_request_timeout};
 use crate::requests::patch_params;
+use crate::tolerations::list_intolerant_pods;
 
 /// Prefix of a group's taint key.
 const KEY_PREFIX: &str = "shipstream.io/db-readonly-";
-const VALUE: &str = "true";
-const EFFECT: &str = "NoExecute";
+pub(crate) const VALUE: &str = "true";
+pub(crate) const EFFECT: &str = "NoExecute";
 /// Key of both the label on nodes tainted by Bloodraven and the annotation that lists the owners:
 /// `{"<namespace>/<group>": "<site>"}`.
 const MARK: &str = "bloodraven.shipstream.io/db-readonly";
@@ -49,6 +50,13 @@ pub struct KubernetesTaints {
 struct Selected {
     node: DynamicObject,
     sites: Vec<SiteName>,
+}
+
+/// The desired state of each node, and the problems that were found while computing it.
+#[derive(Default)]
+struct TaintPlan {
+    targets: Vec<(DynamicObject, DesiredTaint)>,
+    problems: Vec<String>,
 }
 
 /// The desired state of a node.
@@ -110,11 +118,47 @@ impl KubernetesTaints {
         Ok(found.into_values().collect())
     }
 
+    /// Returns the desired state of each node, and the reasons why some cannot be tainted. A node stays untainted while
+    /// one of the group's own pods needs it and does not tolerate the taint, or the group would lose that server.
+    async fn plan_taints(
+        &self,
+        group: &Group,
+        nodes: Vec<Selected>,
+        sites: Option<&BTreeMap<SiteName, bool>>,
+    ) -> TaintPlan {
+        let key = format!("{KEY_PREFIX}{}", group.key.name);
+        let mut plan = TaintPlan::default();
+        let pods = list_intolerant_pods(&self.client, group, &key).await;
+        if let Err(failure) = &pods {
+            let problem = format!("no taint is added, because the group's pods cannot be listed: {failure}");
+            plan.problems.push(problem);
+        }
+        for selected in nodes {
+            let Some(mut desired) = desired_taint(&selected.sites, sites) else {
+                continue;
+            };
+            if desired.tainted {
+                let Ok(pods) = &pods else { continue };
+                let node = selected.node.name_any();
+                for pod in pods.iter().filter(|pod| pod.needs_node(&node, &selected.sites)) {
+                    desired.tainted = false;
+                    plan.problems.push(format!(
+                        "node {node} is left untainted, because pod {} does not tolerate {key}:{EFFECT}; add a \
+                         toleration without tolerationSeconds to its pod template and restart the pod",
+                        pod.name
+                    ));
+                }
+            }
+            plan.targets.push((selected.node, desired));
+        }
+        plan
+    }
+
     /// Applies the desired taints. Removals come first, so that evicted applications have a node to move to.
-    async fn apply_taints(&self, group: &GroupKey, targets: Vec<(DynamicObject, DesiredTaint)>) -> TaintOutcome {
+    async fn apply_taints(&self, group: &GroupKey, plan: TaintPlan) -> TaintOutcome {
+        let TaintPlan { targets, mut problems } = plan;
         let (removals, additions): (Vec<_>, Vec<_>) = targets.into_iter().partition(|(_, desired)| !desired.tainted);
         let mut outcome = TaintOutcome::default();
-        let mut problems = Vec::new();
         for batch in [removals, additions] {
             let changes = batch
                 .into_iter()
@@ -167,9 +211,8 @@ impl NodeTaints for KubernetesTaints {
     async fn set_taints(&self, group: &Group, sites: Option<&BTreeMap<SiteName, bool>>) -> TaintOutcome {
         match self.list_affected(group).await {
             Ok(nodes) => {
-                let desired = |selected: Selected| Some((selected.node, desired_taint(&selected.sites, sites)?));
-                self.apply_taints(&group.key, nodes.into_iter().filter_map(desired).collect())
-                    .await
+                let plan = self.plan_taints(group, nodes, sites).await;
+                self.apply_taints(&group.key, plan).await
             }
             Err(failure) => TaintOutcome {
                 changes: Vec::new(),
@@ -183,8 +226,9 @@ impl NodeTaints for KubernetesTaints {
         match self.list_marked().await {
             Ok(nodes) => {
                 let tainted = nodes.into_iter().filter(|node| owners(node).contains_key(&own));
-                self.apply_taints(group, tainted.map(|node| (node, DesiredTaint::UNTAINTED)).collect())
-                    .await
+                let targets = tainted.map(|node| (node, DesiredTaint::UNTAINTED)).collect();
+                let problems = Vec::new();
+                self.apply_taints(group, TaintPlan { targets, problems }).await
             }
             Err(failure) => TaintOutcome {
                 changes: Vec::new(),

@@ -200,6 +200,47 @@ async fn taints_of_others_survive_a_race(cluster: &Cluster) {
     assert_eq!(keys(cluster)["west"].len(), 4);
 }
 
+/// Creates the pod `own` with the standard labels of the site pdx.
+fn create_pod(cluster: &Cluster, application: &str, scheduling: &str) {
+    let pod = format!(
+        "{{apiVersion: v1, kind: Pod, metadata: {{name: own, labels: {{app.kubernetes.io/name: {application}, \
+         app.kubernetes.io/instance: orders, shipstream.io/site: pdx}}}}, \
+         spec: {{automountServiceAccountToken: false, containers: [{{name: main, image: main}}], {scheduling}}}}}"
+    );
+    cluster.kubectl(&["create"], Some(&format!("---\n{pod}"))).unwrap();
+}
+
+/// A node stays untainted, with a problem that names the pod, while a server or cache of the group needs it and does
+/// not tolerate the taint; other pods do not prevent the taint.
+async fn the_taint_spares_the_groups_own_pods(cluster: &Cluster) {
+    const TOLERANT: &str = "nodeName: west, tolerations: [{key: shipstream.io/db-readonly-orders, operator: Exists}]";
+    const UNSCHEDULABLE: &str = r#"--patch={"status":{"conditions":[{"type":"PodScheduled","status":"False"}]}}"#;
+    let (mut group, taints) = tainting(cluster).await;
+    for site in &mut group.spec.sites {
+        site.dragonfly = Some(serde_json::from_value(json!({})).unwrap());
+    }
+    for (application, scheduling, is_tainted) in [
+        ("mysql", "nodeName: west", false),
+        ("mysql", TOLERANT, true),
+        ("dragonfly", "nodeName: west", false),
+        ("shop", "nodeName: west", true),
+        ("mysql", "nodeSelector: {pdx: 'yes'}", false),
+        ("mysql", "nodeName: east", true),
+    ] {
+        create_pod(cluster, application, scheduling);
+        if !scheduling.contains("nodeName") {
+            let patch = ["patch", "pod", "own", "--subresource=status", UNSCHEDULABLE];
+            cluster.kubectl(&patch, None).unwrap();
+        }
+        let outcome = taints.set_taints(&group, Some(&with_primary("iad"))).await;
+        let case = format!("{application}, {scheduling}: {outcome:?}");
+        assert_eq!(keys(cluster)["west"].len(), usize::from(is_tainted), "{case}");
+        let names_pod = outcome.problem.map(|problem| problem.detail.contains("pod own"));
+        assert_eq!(names_pod, (!is_tainted).then_some(true), "{case}");
+        cluster.kubectl(&["delete", "pod", "own", "--force"], None).unwrap();
+    }
+}
+
 /// Without permission to read nodes, the error names the manifest that grants it.
 async fn a_missing_right_is_told(cluster: &Cluster) {
     let (group, taints) = tainting(cluster).await;
@@ -224,4 +265,6 @@ async fn taints_follow_the_roles() {
     the_taint_goes_with_its_group(&cluster).await;
     cluster.clear();
     taints_of_others_survive_a_race(&cluster).await;
+    cluster.clear();
+    the_taint_spares_the_groups_own_pods(&cluster).await;
 }
