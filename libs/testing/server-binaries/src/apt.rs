@@ -8,6 +8,7 @@ use std::process::Command;
 use crate::command::run;
 use crate::error::InstallError;
 use crate::files;
+use crate::mirror::{MIRROR_VARIABLE, find_mirror};
 use crate::part::Part;
 
 /// Keys that sign Debian's archive.
@@ -29,12 +30,19 @@ impl PrivateApt {
         for folder in ["lists/partial", "cache/archives/partial", "parts"] {
             files::create_dir(&dir.join(folder))?;
         }
-        let mirror = mirror(part)?;
+        let mirror = find_mirror(part)?;
         let source = format!("deb [signed-by={KEYRING}] {mirror} {suite} main\n");
         write(&dir.join("sources.list"), &source)?;
         write(&dir.join("status"), "")?;
         write(&apt.configuration(), &configuration(dir))?;
-        run(&part.to_string(), apt.command("apt-get").args(["-qq", "update"]))?;
+        run(&part.to_string(), apt.apt_get().args(["-qq", "update"])).map_err(|error| InstallError::Stopped {
+            part,
+            reason: format!(
+                "cannot read the package lists of Debian {suite}. If a public key is missing, upgrade the package \
+                 debian-archive-keyring (Ubuntu has the keys since 24.04). To use another mirror, set \
+                 {MIRROR_VARIABLE}.\n{error}"
+            ),
+        })?;
         Ok(apt)
     }
 
@@ -42,7 +50,7 @@ impl PrivateApt {
     pub(crate) fn closure(&self, packages: &[&str]) -> Result<Vec<String>, InstallError> {
         let plan = run(
             &self.part.to_string(),
-            self.command("apt-get").args(["-qq", "-s", "install"]).args(packages),
+            self.apt_get().args(["-qq", "-s", "install"]).args(packages),
         )?;
         let names = plan
             .lines()
@@ -53,14 +61,14 @@ impl PrivateApt {
     /// Downloads binary packages into `to` and returns their paths. Existing files are kept.
     pub(crate) fn download<S: AsRef<str>>(&self, packages: &[S], to: &Path) -> Result<Vec<PathBuf>, InstallError> {
         files::create_dir(to)?;
-        let mut download = self.command("apt-get");
+        let mut download = self.apt_get();
         download
             .args(["-qq", "download"])
             .args(packages.iter().map(AsRef::as_ref))
             .current_dir(to);
         run(&self.part.to_string(), &mut download)?;
         let uris = {
-            let mut list = self.command("apt-get");
+            let mut list = self.apt_get();
             list.args(["-qq", "--print-uris", "download"])
                 .args(packages.iter().map(AsRef::as_ref));
             // Run in another directory: apt omits files that already exist in its working directory.
@@ -78,9 +86,13 @@ impl PrivateApt {
         self.dir.join("apt.conf")
     }
 
-    fn command(&self, program: &str) -> Command {
-        let mut command = Command::new(program);
-        command.env("APT_CONFIG", self.configuration()).env("LC_ALL", "C");
+    fn apt_get(&self) -> Command {
+        let mut command = Command::new("apt-get");
+        // Unlike `APT_CONFIG`, this file is read after the system's configuration and so overrides it.
+        command
+            .arg("--config-file")
+            .arg(self.configuration())
+            .env("LC_ALL", "C");
         command
     }
 }
@@ -137,34 +149,6 @@ fn run_to_file(what: &str, mut command: Command, file: fs::File) -> Result<(), I
     ))
 }
 
-/// The Debian mirror of the system's own apt configuration.
-fn mirror(part: Part) -> Result<String, InstallError> {
-    let mut list = Command::new("apt-get");
-    list.args(["indextargets", "--format", "$(REPO_URI)", "Created-By: Packages"])
-        .env("LC_ALL", "C");
-    let addresses = run(&part.to_string(), &mut list)?;
-    choose_mirror(&addresses).ok_or_else(|| InstallError::Stopped {
-        part,
-        reason: "the system's apt configuration has no mirror of Debian's main archive (see `apt-get indextargets`)"
-            .to_owned(),
-    })
-}
-
-/// The first address that looks like Debian's main archive; security archives hold updates only.
-fn choose_mirror(addresses: &str) -> Option<String> {
-    let candidates: Vec<&str> = addresses
-        .lines()
-        .map(str::trim)
-        .filter(|line| !line.is_empty() && !line.contains("security"))
-        .collect();
-    let debian = candidates
-        .iter()
-        .find(|address| address.trim_end_matches('/').ends_with("debian"));
-    debian
-        .or_else(|| candidates.iter().find(|address| address.contains("debian")))
-        .map(|address| (*address).to_owned())
-}
-
 fn configuration(dir: &Path) -> String {
     let dir = dir.display();
     [
@@ -176,6 +160,15 @@ fn configuration(dir: &Path) -> String {
         format!("Dir::State::status \"{dir}/status\";"),
         format!("Dir::State::extended_states \"{dir}/extended_states\";"),
         format!("Dir::Cache \"{dir}/cache\";"),
+        // The system's hooks, of which Ubuntu has several, would update the system's state from our lists.
+        "#clear APT::Update::Pre-Invoke;".to_owned(),
+        "#clear APT::Update::Post-Invoke;".to_owned(),
+        "#clear APT::Update::Post-Invoke-Success;".to_owned(),
+        "#clear AptCli::Hooks;".to_owned(),
+        // apt refuses to run if the system's default release is not among our sources.
+        "#clear APT::Default-Release;".to_owned(),
+        // By default, an unreachable mirror is only a warning.
+        "APT::Update::Error-Mode \"any\";".to_owned(),
         "APT::Install-Recommends \"false\";".to_owned(),
         // A mirror may serve a snapshot of a rolling suite whose Valid-Until date has passed.
         "Acquire::Check-Valid-Until \"false\";".to_owned(),
@@ -191,19 +184,4 @@ fn configuration(dir: &Path) -> String {
 
 fn write(path: &Path, content: &str) -> Result<(), InstallError> {
     fs::write(path, content).map_err(|source| InstallError::io("write", path, source))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::choose_mirror;
-
-    /// The main archive is chosen over third-party and security archives.
-    #[test]
-    fn main_archive_is_chosen() {
-        let list =
-            "https://packages.example/apt/\nhttp://mirror.example/debian-security/\nhttp://mirror.example/debian/\n";
-        assert_eq!(choose_mirror(list).as_deref(), Some("http://mirror.example/debian/"));
-        assert_eq!(choose_mirror("http://mirror.example/debian-security/\n"), None);
-        assert_eq!(choose_mirror(""), None);
-    }
 }

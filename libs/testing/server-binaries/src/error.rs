@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::kube_version::{KUBERNETES_VARIABLE, OLDEST_MINOR};
 use crate::part::Part;
 
 /// An error while installing or locating a server.
@@ -16,6 +17,30 @@ pub enum InstallError {
         programs: Vec<String>,
         /// One shell line that installs them all.
         cure: String,
+    },
+    /// The system has no apt, which downloads the servers that only Debian packages.
+    #[error(
+        "apt-get is missing: the test servers install only on Debian 12, Ubuntu 24.04 or later releases; run this \
+         command in a container or virtual machine of one of them, or use the compose file (compose/README.md)"
+    )]
+    UnsupportedSystem,
+    /// No client for conda-forge is installed.
+    #[error(
+        "installing {part}: none of micromamba, mamba and conda is in PATH; install micromamba, a single executable \
+         that needs no root: https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html"
+    )]
+    NoCondaClient {
+        /// The part.
+        part: Part,
+    },
+    /// [`KUBERNETES_VARIABLE`] is not a supported version.
+    #[error(
+        "{KUBERNETES_VARIABLE} is {value:?}; set it to 1.{OLDEST_MINOR} or a later version, with or without the patch \
+         number"
+    )]
+    InvalidKubernetesVersion {
+        /// The variable's value.
+        value: String,
     },
     /// The requested part has not been installed by [`crate::install`].
     #[error("{part} is not installed ({missing} is missing); run `cargo xtask lab install`")]

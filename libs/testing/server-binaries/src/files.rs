@@ -81,6 +81,13 @@ pub(crate) fn replace(from: &Path, to: &Path) -> Result<(), InstallError> {
     fs::rename(from, to).map_err(|source| InstallError::io("move", from, source))
 }
 
+/// Waits for an exclusive lock on `path`, which is released when the returned file is closed.
+pub(crate) fn lock(path: &Path) -> Result<fs::File, InstallError> {
+    let file = fs::File::create(path).map_err(|source| InstallError::io("create", path, source))?;
+    file.lock().map_err(|source| InstallError::io("lock", path, source))?;
+    Ok(file)
+}
+
 /// The last `count` lines of a text.
 #[must_use]
 pub fn last_lines(text: &str, count: usize) -> String {

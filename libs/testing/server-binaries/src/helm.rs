@@ -2,18 +2,13 @@
 
 use std::path::PathBuf;
 
-use crate::conda::{CondaFormat, CondaPackage};
+use crate::conda::{self, CondaFiles};
 use crate::error::InstallError;
 use crate::package_file::PackageFile;
 use crate::part::Part;
 use crate::progress::Progress;
 
-const HELM: CondaPackage = CondaPackage {
-    name: "kubernetes-helm-4.2.0-h519d9b9_0",
-    sum: "3ffe57d53a8e727ac8c896efad0c2cd334bda2aa9d79332a0b63beccbbff693b",
-    format: CondaFormat::Zip,
-    files: &["bin/helm"],
-};
+const HELM_VERSION: &str = "4.2.0";
 /// promtool runs with the system's C library.
 const PROMTOOL: PackageFile = PackageFile {
     part: Part::Helm,
@@ -29,9 +24,15 @@ pub(crate) fn binaries() -> [PathBuf; 2] {
 
 /// Downloads both binaries and returns the files to checksum.
 pub(crate) fn install(progress: &dyn Progress) -> Result<Vec<PathBuf>, InstallError> {
+    let helm = CondaFiles {
+        package: "kubernetes-helm",
+        version: HELM_VERSION,
+        files: &["bin/helm"],
+        target: Part::Helm.dir().join("bin"),
+    };
+    let mut installed = conda::install_files(Part::Helm, &[helm], progress)?;
     let [_, promtool] = binaries();
     PROMTOOL.install(&promtool, progress)?;
-    let mut installed = HELM.install(Part::Helm, &Part::Helm.dir().join("bin"), progress)?;
     installed.push(promtool);
     Ok(installed)
 }

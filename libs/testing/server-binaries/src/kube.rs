@@ -4,9 +4,10 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use crate::command::run;
-use crate::conda::{CondaFormat, CondaPackage};
+use crate::conda::{self, CondaFiles};
 use crate::error::InstallError;
 use crate::files;
+use crate::kube_version::KubernetesVersion;
 use crate::package_file::PackageFile;
 use crate::part::Part;
 use crate::progress::Progress;
@@ -14,23 +15,8 @@ use crate::progress::Progress;
 /// Environment variable that names a directory with `etcd` and `kube-apiserver` to be used instead of downloaded ones.
 pub const KUBE_ASSETS_VARIABLE: &str = "KUBEBUILDER_ASSETS";
 
-/// The packages that provide the binaries.
-const PACKAGES: [CondaPackage; 2] = [
-    CondaPackage {
-        name: "kubernetes-server-1.34.3-h6950dcc_0",
-        sum: "631a0431adb3dde7c9599b4dc0f8b8b2c53d2c7bb3b1dc558f66adef0024c907",
-        format: CondaFormat::Zip,
-        files: &["bin/kube-apiserver"],
-    },
-    CondaPackage {
-        name: "kubernetes-client-1.34.3-h6950dcc_0",
-        sum: "1d64241b9bc5bd6513094543b98e19ce80918b9df392cee6e001aebaafadcc8e",
-        format: CondaFormat::Zip,
-        files: &["bin/kubectl"],
-    },
-];
-/// Records which packages the installed binaries came from.
-const PACKAGES_FILE: &str = "packages";
+/// Records the version of the installed binaries.
+const VERSION_FILE: &str = "version";
 const ETCD: PackageFile = PackageFile {
     part: Part::Kube,
     suite: "trixie",
@@ -48,14 +34,15 @@ pub(crate) fn binaries() -> [PathBuf; 2] {
     ["etcd", "kube-apiserver"].map(|program| bin_dir().join(program))
 }
 
-/// Whether the installed binaries come from [`PACKAGES`].
-pub(crate) fn is_current() -> bool {
-    let named = std::fs::read_to_string(Part::Kube.dir().join(PACKAGES_FILE)).unwrap_or_default();
-    named == packages()
+/// Whether the binaries of `part` are of the selected version, which for the default changes between releases.
+pub(crate) fn is_current(part: Part) -> bool {
+    let installed = std::fs::read_to_string(part.dir().join(VERSION_FILE)).unwrap_or_default();
+    KubernetesVersion::selected().is_ok_and(|version| version.as_str() == installed)
 }
 
-fn packages() -> String {
-    PACKAGES.map(|package| package.name).join("\n")
+/// Records the version that [`is_current`] compares.
+pub(crate) fn record_version(part: Part, version: &KubernetesVersion) -> Result<(), InstallError> {
+    files::write_private(&part.dir().join(VERSION_FILE), version.as_str().as_bytes())
 }
 
 /// Downloads the binaries and returns the files to checksum.
@@ -69,16 +56,25 @@ pub(crate) fn install(progress: &dyn Progress) -> Result<Vec<PathBuf>, InstallEr
         });
     }
     let bin = bin_dir();
-    files::create_dir(&bin)?;
+    let version = KubernetesVersion::selected()?;
+    let package = |package, files| CondaFiles {
+        package,
+        version: version.as_str(),
+        files,
+        target: bin.clone(),
+    };
+    // The API server comes first, because its checksum identifies the images that are built from this part.
+    let packages = [
+        package("kubernetes-server", &["bin/kube-apiserver"]),
+        package("kubernetes-client", &["bin/kubectl"]),
+    ];
+    let mut installed = conda::install_files(Part::Kube, &packages, progress)?;
     let etcd = bin.join("etcd");
     ETCD.install(&etcd, progress)?;
-    let mut installed = vec![etcd];
-    for package in &PACKAGES {
-        installed.extend(package.install(Part::Kube, &bin, progress)?);
-    }
-    let version = run("kube", Command::new(bin.join("kube-apiserver")).arg("--version"))?;
-    progress.step(Part::Kube, version.trim());
-    files::write_private(&Part::Kube.dir().join(PACKAGES_FILE), packages().as_bytes())?;
+    installed.push(etcd);
+    let reported = run("kube", Command::new(bin.join("kube-apiserver")).arg("--version"))?;
+    progress.step(Part::Kube, reported.trim());
+    record_version(Part::Kube, &version)?;
     Ok(installed)
 }
 

@@ -1,6 +1,9 @@
 //! Installs the lab's servers from package repositories into the cache directory, without root and without changing the
-//! system. Installation is idempotent and resumable: downloads are kept, `SHA256SUMS` marks a part as complete, and a
-//! lock serialises installations of the same part.
+//! system. Installation is idempotent and resumable: `SHA256SUMS` marks a part as complete, and a lock serialises
+//! installations of the same part.
+//!
+//! Kubernetes, Helm and MySQL 8.4 come from conda-forge. Debian provides the servers that conda-forge lacks in the
+//! tested version, and those that container images are built from, which need their own C library.
 //!
 //! This is a separate crate with almost no dependencies, so that `cargo xtask` can start downloading before anything
 //! else is built.
@@ -13,6 +16,8 @@ mod extracted;
 pub mod files;
 mod helm;
 mod kube;
+mod kube_version;
+mod mirror;
 mod mysql_lts;
 mod node;
 mod package_file;
@@ -28,36 +33,33 @@ pub use error::InstallError;
 pub use extracted::{ExtractedTree, MYSQL_VARIABLE};
 pub use files::cache_dir;
 pub use kube::KUBE_ASSETS_VARIABLE;
+pub use kube_version::{KUBERNETES_VARIABLE, KubernetesVersion};
 use package_file::PackageFile;
 pub use part::Part;
 pub use progress::{Progress, SilentProgress};
 pub use template::{mysql_folders, mysql_template};
 
-/// Debian packages that a bare Debian 12 needs for building the workspace, for [`install`] and for the tests.
+/// The packages that a bare Debian or Ubuntu needs for building the workspace, for [`install`] and for the tests.
 pub const SYSTEM_PACKAGES: &[&str] = &[
     "build-essential",
     "ca-certificates",
     "curl",
     "debian-archive-keyring",
+    "debootstrap",
     "git",
     "openssl",
     "python3",
-    "unzip",
     "util-linux",
-    "zstd",
 ];
 
 /// The tools that the lab runs, and the Debian package that provides each.
 const TOOLS: &[(&str, &str)] = &[
-    ("apt-get", "apt"),
     ("curl", "curl"),
     ("dpkg-deb", "dpkg"),
     ("openssl", "openssl"),
     ("setsid", "util-linux"),
     ("sha256sum", "coreutils"),
     ("tar", "tar"),
-    ("unzip", "unzip"),
-    ("zstd", "zstd"),
 ];
 /// The checksums of a completely installed part, relative to the part's directory.
 const SUMS_FILE: &str = "SHA256SUMS";
@@ -72,8 +74,9 @@ impl Part {
     /// Like [`Part::is_installed`], with the reason.
     ///
     /// # Errors
-    /// `NotInstalled` naming the first file that is missing.
+    /// `NotInstalled` naming the first file that is missing, or `InvalidKubernetesVersion`.
     pub fn check(self) -> Result<(), InstallError> {
+        self.kubernetes_version()?;
         let missing = match self {
             Self::Kube if kube::assets_override().is_some() => {
                 kube::binaries().into_iter().find(|path| !path.is_file())
@@ -125,6 +128,7 @@ pub fn install(parts: &[Part], progress: &dyn Progress) -> Result<(), InstallErr
 /// # Errors
 /// The error of the step that failed.
 pub fn install_part(part: Part, progress: &dyn Progress) -> Result<(), InstallError> {
+    part.kubernetes_version()?;
     let _lock = lock(part, progress)?;
     if part == Part::Kube && kube::assets_override().is_some() {
         part.check()?;
@@ -258,7 +262,7 @@ pub fn static_shell() -> Result<PathBuf, InstallError> {
 /// Checks that the required tools are installed, and reports all missing ones together.
 ///
 /// # Errors
-/// `MissingTools`.
+/// `MissingTools`, or `UnsupportedSystem` if the system has no apt.
 pub fn check_tools() -> Result<(), InstallError> {
     let has_program = |program: &str| command::find_program(program).is_some();
     let missing = missing_tools(has_program, Path::new(apt::KEYRING).is_file());
@@ -267,6 +271,9 @@ pub fn check_tools() -> Result<(), InstallError> {
 
 /// Returns an error that lists the missing tools and the command to install them, if any are missing.
 fn missing_tools(has_program: impl Fn(&str) -> bool, has_keyring: bool) -> Option<InstallError> {
+    if !has_program("apt-get") {
+        return Some(InstallError::UnsupportedSystem);
+    }
     let programs = TOOLS.iter().copied().filter(|(program, _)| !has_program(program));
     let keyring = (!has_keyring).then_some((apt::KEYRING, "debian-archive-keyring"));
     let missing: Vec<(&str, &str)> = programs.chain(keyring).collect();
@@ -296,10 +303,9 @@ fn is_intact(part: Part) -> bool {
     check.args(["--check", "--status", SUMS_FILE]).current_dir(part.dir());
     // Another xtask release may have installed a different API server, or used different paths.
     let is_current = match part {
-        Part::Kube => kube::is_current(),
+        Part::Kube | Part::Node => kube::is_current(part),
         Part::Nats => nats_file().is_file(),
         Part::Faketime => faketime_file().is_file(),
-        Part::Node => node::is_current(),
         Part::Mysql | Part::Valkey | Part::Knot | Part::Helm => true,
     };
     is_current && part.dir().join(SUMS_FILE).is_file() && run(&part.to_string(), &mut check).is_ok()
@@ -317,7 +323,7 @@ fn write_sums(part: Part, files: &[PathBuf]) -> Result<(), InstallError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{SYSTEM_PACKAGES, TOOLS, missing_tools};
+    use super::{InstallError, SYSTEM_PACKAGES, TOOLS, missing_tools};
 
     /// All missing tools are reported together, with one install command that lists each package once.
     #[test]
@@ -332,10 +338,17 @@ mod tests {
         assert!(text.ends_with(cure), "{text}");
     }
 
+    /// A system without apt is told where the servers can run, and not to run apt.
+    #[test]
+    fn a_system_without_apt_is_unsupported() {
+        let error = missing_tools(|program| program != "apt-get", false);
+        assert!(matches!(error, Some(InstallError::UnsupportedSystem)), "{error:?}");
+    }
+
     /// Every tool that a minimal Debian system lacks is in the package list of CI and the README.
     #[test]
     fn system_packages_bring_the_programs() {
-        let always_there = ["apt", "dpkg", "coreutils", "tar"];
+        let always_there = ["dpkg", "coreutils", "tar"];
         for (program, package) in TOOLS {
             assert!(
                 always_there.contains(package) || SYSTEM_PACKAGES.contains(package),

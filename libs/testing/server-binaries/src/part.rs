@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use crate::error::InstallError;
 use crate::files::cache_dir;
+use crate::kube_version::KubernetesVersion;
 
 /// An independently installable part of the lab.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -52,10 +53,22 @@ impl Part {
         Self::Kube,
     ];
 
-    /// The part's directory in the cache.
+    /// The part's directory in the cache. Each Kubernetes version has its own, so that selecting one does not replace
+    /// the binaries of a running test.
     #[must_use]
     pub fn dir(self) -> PathBuf {
-        cache_dir().join(self.to_string())
+        // An invalid version is reported when the part is checked or installed.
+        let version = self.kubernetes_version().ok().flatten();
+        let version = version.filter(|version| !version.is_default());
+        cache_dir().join(version.map_or_else(|| self.to_string(), |version| format!("{self}-{}", version.as_str())))
+    }
+
+    /// The selected Kubernetes version, if the part depends on it.
+    pub(crate) fn kubernetes_version(self) -> Result<Option<KubernetesVersion>, InstallError> {
+        match self {
+            Self::Kube | Self::Node => KubernetesVersion::selected().map(Some),
+            Self::Mysql | Self::Nats | Self::Valkey | Self::Knot | Self::Faketime | Self::Helm => Ok(None),
+        }
     }
 }
 

@@ -28,10 +28,7 @@ pub fn mysql_template() -> Result<PathBuf, InstallError> {
     if archive.is_file() {
         return Ok(archive);
     }
-    let lock_path = dir.join("template.lock");
-    let lock = fs::File::create(&lock_path).map_err(|source| InstallError::io("create", &lock_path, source))?;
-    lock.lock()
-        .map_err(|source| InstallError::io("lock", &lock_path, source))?;
+    let _lock = files::lock(&dir.join("template.lock"))?;
     if !archive.is_file() {
         // We hold the lock, so any existing files are left over from an interrupted run.
         let scratch = dir.join("template");

@@ -16,9 +16,13 @@ const PODS: &str = "10.98.0.0/16";
 pub(super) const PAUSE_IMAGE: &str = "localhost/bloodraven/pause:1";
 /// The directory that holds one subdirectory per PersistentVolume.
 pub(super) const VOLUMES: &str = "/var/lib/volumes";
+/// The first minor version whose kubelet has the setting `failCgroupV1`.
+const FAIL_CGROUP_V1_SINCE: u32 = 31;
+/// The first minor version whose kube-proxy enables the feature gate `NFTablesProxyMode` by default.
+const NFTABLES_BY_DEFAULT_SINCE: u32 = 31;
 
-/// Every file, by its path in the node.
-pub(super) fn files(token: &str) -> [(&'static str, String); 13] {
+/// Every file for this minor version of Kubernetes, by its path in the node.
+pub(super) fn files(token: &str, minor: u32) -> [(&'static str, String); 13] {
     [
         ("etc/passwd", "root:x:0:0:root:/root:/bin/sh\n".to_owned()),
         ("etc/group", "root:x:0:\n".to_owned()),
@@ -38,8 +42,8 @@ pub(super) fn files(token: &str) -> [(&'static str, String); 13] {
                 token,
             ),
         ),
-        ("etc/kubernetes/kubelet.yaml", kubelet()),
-        ("etc/kubernetes/proxy.yaml", proxy()),
+        ("etc/kubernetes/kubelet.yaml", kubelet(minor)),
+        ("etc/kubernetes/proxy.yaml", proxy(minor)),
         ("etc/containerd/config.toml", containerd()),
         ("etc/cni/net.d/pods.conflist", pod_network()),
         ("etc/Corefile", corefile()),
@@ -72,10 +76,15 @@ fn certificates() -> String {
     )
 }
 
-fn kubelet() -> String {
+fn kubelet(minor: u32) -> String {
+    let allow_cgroup_v1 = if minor >= FAIL_CGROUP_V1_SINCE {
+        "failCgroupV1: false\n"
+    } else {
+        ""
+    };
     format!(
         "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n\
-         failCgroupV1: false\nfailSwapOn: false\n\
+         {allow_cgroup_v1}failSwapOn: false\n\
          address: {ADDRESS}\n\
          authentication: {{anonymous: {{enabled: true}}, webhook: {{enabled: false}}}}\n\
          authorization: {{mode: AlwaysAllow}}\n\
@@ -88,12 +97,17 @@ fn kubelet() -> String {
     )
 }
 
-fn proxy() -> String {
+fn proxy(minor: u32) -> String {
+    let gates = if minor >= NFTABLES_BY_DEFAULT_SINCE {
+        ""
+    } else {
+        "featureGates: {NFTablesProxyMode: true}\n"
+    };
     format!(
         "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\n\
          clientConnection: {{kubeconfig: /etc/kubernetes/admin.conf}}\n\
          bindAddress: {ADDRESS}\nhostnameOverride: node\nclusterCIDR: {PODS}\n\
-         mode: nftables\nnftables: {{minSyncPeriod: 100ms}}\n\
+         {gates}mode: nftables\nnftables: {{minSyncPeriod: 100ms}}\n\
          conntrack: {{maxPerCore: 0, min: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}}\n"
     )
 }

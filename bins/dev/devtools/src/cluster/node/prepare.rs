@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Context;
-use bloodraven_server_binaries::{files, run};
+use bloodraven_server_binaries::{KubernetesVersion, files, run};
 
 use super::configuration::{self, PAUSE_IMAGE};
 use super::{Layout, PART, VOLUMES};
@@ -44,7 +44,7 @@ pub(super) fn prepare(layout: &Layout) -> anyhow::Result<String> {
     let token = run(PART, Command::new("openssl").args(["rand", "-hex", "16"]))?
         .trim()
         .to_owned();
-    for (path, content) in configuration::files(&token) {
+    for (path, content) in configuration::files(&token, KubernetesVersion::selected()?.minor()) {
         let path = own.join(path);
         files::create_dir(path.parent().unwrap_or(&own))?;
         files::write_private(&path, content.as_bytes())?;
