@@ -1,6 +1,6 @@
 # The API server and a site that is never promoted are down. The candidate's sidecar still promises not to take over, so
 # writes continue. report: B45
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: api-server
@@ -11,13 +11,14 @@ metadata:
     chaos.bloodraven.shipstream.io/stolen: "0"
     chaos.bloodraven.shipstream.io/without-a-writer: 5s
     chaos.bloodraven.shipstream.io/primary-stays: "true"
+    chaos.bloodraven.shipstream.io/shapes: stopped
 spec:
   action: pod-failure
   mode: all
   selector: { namespaces: [kube-system], labelSelectors: { component: kube-apiserver } }
   duration: 30s
 ---
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: ord

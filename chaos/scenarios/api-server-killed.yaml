@@ -1,5 +1,5 @@
 # The API server is killed while it records state, and restarts immediately.
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: api-server

@@ -12,7 +12,7 @@ metadata:
     chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 5s
     chaos.bloodraven.shipstream.io/runs-end: Succeeded
     chaos.bloodraven.shipstream.io/during: promoting-dragonfly, planned-failover, rest
-    chaos.bloodraven.shipstream.io/shapes: as-written, frozen, killed
+    chaos.bloodraven.shipstream.io/shapes: stopped, frozen, killed, as-written
     chaos.bloodraven.shipstream.io/matrix: planned-failover, emergency
 spec:
   action: pod-failure

@@ -13,6 +13,7 @@ metadata:
     chaos.bloodraven.shipstream.io/runs-end: Succeeded
     chaos.bloodraven.shipstream.io/during: rest, planned-failover
 spec:
-  action: pod-kill
+  action: container-kill
   mode: all
   selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: dragonfly, shipstream.io/site: iad } }
+  containerNames: [cache]

@@ -4,7 +4,7 @@ kind: TimeChaos
 metadata:
   name: primary
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: "the clocks of the primary's pod: 10 minutes behind"
+    chaos.bloodraven.shipstream.io/breaks: "the clock of the primary's server: 10 minutes behind"
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
@@ -14,7 +14,20 @@ metadata:
 spec:
   mode: all
   selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: mysql, shipstream.io/role: primary } }
-  containerNames: [mysql, sidecar]
+  containerNames: [mysql]
+  timeOffset: -10m
+  duration: 20s
+---
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
+kind: TimeChaos
+metadata:
+  name: sidecar
+  annotations:
+    chaos.bloodraven.shipstream.io/breaks: "the clock of the primary's sidecar: 10 minutes behind"
+spec:
+  mode: all
+  selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: mysql, shipstream.io/role: primary } }
+  containerNames: [sidecar]
   timeOffset: -10m
   duration: 20s
 ---

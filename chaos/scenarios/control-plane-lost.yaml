@@ -1,6 +1,6 @@
 # The API server is down for less than the write lease duration, and then etcd is. On a cluster, Chaos Mesh cannot
 # affect the control plane, whose pods are static.
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: api-server
@@ -12,14 +12,14 @@ metadata:
     chaos.bloodraven.shipstream.io/without-a-writer: 25s
     chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 5s
     chaos.bloodraven.shipstream.io/during: rest, planned-failover
-    chaos.bloodraven.shipstream.io/shapes: as-written, frozen
+    chaos.bloodraven.shipstream.io/shapes: stopped, frozen
 spec:
   action: pod-failure
   mode: all
   selector: { namespaces: [kube-system], labelSelectors: { component: kube-apiserver } }
   duration: 6s
 ---
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: etcd

@@ -11,7 +11,7 @@ metadata:
     chaos.bloodraven.shipstream.io/stolen: "0"
     chaos.bloodraven.shipstream.io/without-a-writer: 40s
     chaos.bloodraven.shipstream.io/during: planned-failover, emergency
-    chaos.bloodraven.shipstream.io/shapes: frozen, as-written
+    chaos.bloodraven.shipstream.io/shapes: frozen, stopped, as-written
 spec:
   action: pod-failure
   mode: all

@@ -11,7 +11,7 @@ metadata:
     chaos.bloodraven.shipstream.io/without-a-writer: 45s
     chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 5s
     chaos.bloodraven.shipstream.io/during: rest, planned-failover, emergency
-    chaos.bloodraven.shipstream.io/shapes: as-written, frozen
+    chaos.bloodraven.shipstream.io/shapes: stopped, frozen, as-written
 spec:
   action: pod-failure
   mode: all

@@ -14,6 +14,7 @@ metadata:
     chaos.bloodraven.shipstream.io/during: before-fence
     chaos.bloodraven.shipstream.io/runs-end: Succeeded
     chaos.bloodraven.shipstream.io/durability: Async
+    chaos.bloodraven.shipstream.io/shapes: stopped
 spec:
   action: partition
   mode: all
@@ -25,7 +26,7 @@ spec:
 # In containers the caches share the link. A run would wait for them too, and so lose nothing even if it did not wait
 # for MySQL. The cache stays down until the run completes, because a run waits up to maxSyncWait for a cache that has
 # just restarted empty.
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: cache

@@ -1,6 +1,6 @@
 # Sites, caches, controllers, NATS and the control plane lose power almost simultaneously. ord stays down for longer
 # than the allowed write outage.
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: api-server
@@ -10,13 +10,14 @@ metadata:
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
     chaos.bloodraven.shipstream.io/without-a-writer: 60s
+    chaos.bloodraven.shipstream.io/shapes: stopped
 spec:
   action: pod-failure
   mode: all
   selector: { namespaces: [kube-system], labelSelectors: { component: kube-apiserver } }
   duration: 5s
 ---
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: etcd
@@ -28,7 +29,7 @@ spec:
   selector: { namespaces: [kube-system], labelSelectors: { component: etcd } }
   duration: 5s
 ---
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: nats
@@ -40,7 +41,7 @@ spec:
   selector: { labelSelectors: { app.kubernetes.io/component: nats } }
   duration: 5s
 ---
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: controllers
@@ -52,7 +53,7 @@ spec:
   selector: { labelSelectors: { app.kubernetes.io/part-of: bloodraven-controllers } }
   duration: 5s
 ---
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: iad
@@ -64,7 +65,7 @@ spec:
   selector: { labelSelectors: { app.kubernetes.io/instance: orders, shipstream.io/site: iad } }
   duration: 5s
 ---
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: pdx
@@ -76,7 +77,7 @@ spec:
   selector: { labelSelectors: { app.kubernetes.io/instance: orders, shipstream.io/site: pdx } }
   duration: 5s
 ---
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: ord

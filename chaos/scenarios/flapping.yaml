@@ -2,9 +2,9 @@
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
-  name: cut-1
+  name: controllers-1
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the primary's link to the controllers and the API server
+    chaos.bloodraven.shipstream.io/breaks: the primary's link to the controllers
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
@@ -17,15 +17,28 @@ spec:
   selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: mysql, shipstream.io/role: primary } }
   direction: both
   target: { mode: all, selector: { labelSelectors: { app.kubernetes.io/part-of: bloodraven-controllers } } }
+  duration: 3s
+---
+apiVersion: chaos-mesh.org/v1alpha1
+kind: NetworkChaos
+metadata:
+  name: api-server-1
+  annotations:
+    chaos.bloodraven.shipstream.io/breaks: the primary's link to the API server
+spec:
+  action: partition
+  mode: all
+  selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: mysql, shipstream.io/role: primary } }
+  direction: both
   externalTargets: [kubernetes.default.svc]
   duration: 3s
 ---
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
-  name: cut-2
+  name: controllers-2
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the same link again
+    chaos.bloodraven.shipstream.io/breaks: the link to the controllers again
     chaos.bloodraven.shipstream.io/after: 6s
 spec:
   action: partition
@@ -33,15 +46,29 @@ spec:
   selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: mysql, shipstream.io/role: primary } }
   direction: both
   target: { mode: all, selector: { labelSelectors: { app.kubernetes.io/part-of: bloodraven-controllers } } }
+  duration: 3s
+---
+apiVersion: chaos-mesh.org/v1alpha1
+kind: NetworkChaos
+metadata:
+  name: api-server-2
+  annotations:
+    chaos.bloodraven.shipstream.io/breaks: the link to the API server again
+    chaos.bloodraven.shipstream.io/after: 6s
+spec:
+  action: partition
+  mode: all
+  selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: mysql, shipstream.io/role: primary } }
+  direction: both
   externalTargets: [kubernetes.default.svc]
   duration: 3s
 ---
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
-  name: cut-3
+  name: controllers-3
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the same link again
+    chaos.bloodraven.shipstream.io/breaks: the link to the controllers again
     chaos.bloodraven.shipstream.io/after: 12s
 spec:
   action: partition
@@ -49,15 +76,29 @@ spec:
   selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: mysql, shipstream.io/role: primary } }
   direction: both
   target: { mode: all, selector: { labelSelectors: { app.kubernetes.io/part-of: bloodraven-controllers } } }
+  duration: 3s
+---
+apiVersion: chaos-mesh.org/v1alpha1
+kind: NetworkChaos
+metadata:
+  name: api-server-3
+  annotations:
+    chaos.bloodraven.shipstream.io/breaks: the link to the API server again
+    chaos.bloodraven.shipstream.io/after: 12s
+spec:
+  action: partition
+  mode: all
+  selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: mysql, shipstream.io/role: primary } }
+  direction: both
   externalTargets: [kubernetes.default.svc]
   duration: 3s
 ---
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
-  name: cut-4
+  name: controllers-4
   annotations:
-    chaos.bloodraven.shipstream.io/breaks: the same link again
+    chaos.bloodraven.shipstream.io/breaks: the link to the controllers again
     chaos.bloodraven.shipstream.io/after: 18s
 spec:
   action: partition
@@ -65,5 +106,19 @@ spec:
   selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: mysql, shipstream.io/role: primary } }
   direction: both
   target: { mode: all, selector: { labelSelectors: { app.kubernetes.io/part-of: bloodraven-controllers } } }
+  duration: 3s
+---
+apiVersion: chaos-mesh.org/v1alpha1
+kind: NetworkChaos
+metadata:
+  name: api-server-4
+  annotations:
+    chaos.bloodraven.shipstream.io/breaks: the link to the API server again
+    chaos.bloodraven.shipstream.io/after: 18s
+spec:
+  action: partition
+  mode: all
+  selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: mysql, shipstream.io/role: primary } }
+  direction: both
   externalTargets: [kubernetes.default.svc]
   duration: 3s

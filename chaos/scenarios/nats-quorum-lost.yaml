@@ -13,7 +13,7 @@ metadata:
     chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 5s
     chaos.bloodraven.shipstream.io/runs-end: Succeeded
     chaos.bloodraven.shipstream.io/during: fencing, waiting-for-lag, promoting, rolling-back, emergency-surveying, rest
-    chaos.bloodraven.shipstream.io/shapes: as-written, frozen
+    chaos.bloodraven.shipstream.io/shapes: stopped, frozen, as-written
     chaos.bloodraven.shipstream.io/matrix: planned-failover, emergency
 spec:
   action: pod-failure

@@ -1,6 +1,6 @@
 # All sites lose power at once, and the former primary stays down longest. Its acknowledged writes may exist nowhere
 # else, because a server discards its relay log at startup.
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: iad
@@ -10,13 +10,14 @@ metadata:
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
     chaos.bloodraven.shipstream.io/without-a-writer: 100s
+    chaos.bloodraven.shipstream.io/shapes: stopped
 spec:
   action: pod-failure
   mode: all
   selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: mysql, shipstream.io/site: iad } }
   duration: 60s
 ---
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: pdx
@@ -28,7 +29,7 @@ spec:
   selector: { labelSelectors: { app.kubernetes.io/instance: orders, app.kubernetes.io/name: mysql, shipstream.io/site: pdx } }
   duration: 3s
 ---
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: ord

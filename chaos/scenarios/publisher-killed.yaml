@@ -15,6 +15,7 @@ metadata:
     chaos.bloodraven.shipstream.io/shapes: as-written, stopped, frozen
     chaos.bloodraven.shipstream.io/matrix: planned-failover, emergency
 spec:
-  action: pod-kill
+  action: container-kill
   mode: all
   selector: { labelSelectors: { app.kubernetes.io/component: publisher } }
+  containerNames: [publisher]

@@ -67,7 +67,7 @@ spec:
   selector: { labelSelectors: { app.kubernetes.io/name: dragonfly, shipstream.io/site: iad } }
   gracePeriod: 10
 ---
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: etcd
@@ -80,7 +80,7 @@ spec:
   selector: { namespaces: [kube-system], labelSelectors: { component: etcd } }
   gracePeriod: 10
 ---
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: api-server

@@ -46,7 +46,7 @@ spec:
   externalTargets: [kubernetes.default.svc]
   duration: 40s
 ---
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: pdx

@@ -1,6 +1,6 @@
 # The primary's sidecar is killed during a run, or stays down for longer than its lease. On Kubernetes 1.29 and later
 # the chart's sidecar is an init container, which Chaos Mesh cannot select.
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: sidecar

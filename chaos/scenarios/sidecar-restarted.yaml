@@ -1,6 +1,6 @@
 # The primary's sidecar is killed and restarts before its lease expires. The guard must not fence the server under any
 # load.
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: sidecar

@@ -11,7 +11,7 @@ metadata:
     chaos.bloodraven.shipstream.io/stolen: "0"
     chaos.bloodraven.shipstream.io/without-a-writer: 25s
     chaos.bloodraven.shipstream.io/during: rest, planned-failover
-    chaos.bloodraven.shipstream.io/shapes: as-written, frozen
+    chaos.bloodraven.shipstream.io/shapes: stopped, frozen, as-written
 spec:
   action: pod-failure
   mode: all

@@ -1,6 +1,6 @@
 # The target's sidecar is killed and restarts immediately. A planned failover waits 10 s for an unresponsive target, and
 # has 30 s to make the source writable again.
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: sidecar

@@ -33,8 +33,6 @@ const GROUP: &str = "orders";
 const CLIENTS: &str = "chaos-clients";
 /// The container whose clients connect through the primary's Service.
 const BY_SERVICE: &str = "service";
-/// The name of the sidecar container in the group's pods.
-const SIDECAR: &str = "sidecar";
 /// The container that compares the acknowledged writes with the sites' data.
 const JUDGE: &str = "judge";
 /// The timeout for a pod to start, and for Chaos Mesh to apply an object.
@@ -91,12 +89,9 @@ fn needs_containers(scenario: &Scenario) -> Option<&'static str> {
         return Some("loads, failover phases and other shapes cannot be expressed as Chaos Mesh objects");
     }
     scenario.objects.iter().find_map(|object| match &object.fault {
-        _ if object.is_of_control_plane() => Some("the suite does not inject faults into a cluster's control plane"),
+        _ if !object.is_for_chaos_mesh() => Some("Chaos Mesh cannot inject one of the faults"),
         Fault::IoChaos(_) | Fault::DnsChaos(_) => {
             Some("Chaos Mesh must write into the container for this fault, but the root file system is read-only")
-        }
-        Fault::PodChaos(chaos) if chaos.container_names.iter().any(|name| name == SIDECAR) => {
-            Some("the sidecar is an init container, which Chaos Mesh cannot select")
         }
         Fault::NetworkChaos(_) | Fault::PodChaos(_) | Fault::StressChaos(_) | Fault::TimeChaos(_) => None,
     })

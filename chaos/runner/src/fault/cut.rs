@@ -77,7 +77,11 @@ pub(super) fn prepare(
         NetworkAction::Delay => bail!("this action supports only the direction `to`"),
     }
     let mut targets = containers(project, names.iter().map(String::as_str))?;
-    targets.retain(|target| sources.iter().all(|source| source.service != target.service));
+    let is_source = |target: &Container| sources.iter().any(|source| source.service == target.service);
+    if sources.len() > 1 && targets.iter().any(is_source) {
+        bail!("selector and target overlap, so Chaos Mesh would also disturb the links between the selected pods");
+    }
+    targets.retain(|target| !is_source(target));
     if targets.is_empty() {
         bail!("a target is required, because a fully isolated host cannot be verified");
     }

@@ -1,8 +1,9 @@
 //! Faults that kill, stop or freeze pods and containers.
 
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -27,6 +28,8 @@ struct Away<'a> {
     before: Vec<State>,
     /// Whether the containers must be restored.
     is_away: bool,
+    /// The thread that waits for a clean shutdown.
+    shutdown: Option<JoinHandle<anyhow::Result<()>>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,6 +37,8 @@ enum How {
     /// The containers are asked to stop, and are killed after this grace period. Docker restarts them, as the kubelet
     /// would.
     Ended(Duration),
+    /// The containers are asked to stop, are killed after their own grace periods, and stay down.
+    ShutDown,
     /// The containers are killed and stay down.
     Stopped,
     /// The containers are frozen.
@@ -68,7 +73,8 @@ pub(super) fn prepare<'a>(
     let how = match (chaos.action, shape) {
         (_, Shape::Frozen) => How::Frozen,
         (_, Shape::Killed) => How::Ended(Duration::ZERO),
-        (_, Shape::Stopped) | (PodAction::PodFailure, _) => How::Stopped,
+        (_, Shape::Stopped) => How::Stopped,
+        (PodAction::PodFailure, _) => How::ShutDown,
         (PodAction::PodKill | PodAction::ContainerKill, _) => How::Ended(Duration::from_secs(chaos.grace_period)),
     };
     let containers = containers(project, &services)?;
@@ -79,6 +85,7 @@ pub(super) fn prepare<'a>(
         containers,
         how,
         is_away: false,
+        shutdown: None,
     }))
 }
 
@@ -86,6 +93,15 @@ impl Away<'_> {
     /// Returns the services' current containers, which an upgrade replaces.
     fn containers(&self) -> anyhow::Result<Vec<String>> {
         containers(self.project, &self.services)
+    }
+
+    fn await_shutdown(&mut self) -> anyhow::Result<()> {
+        let Some(thread) = self.shutdown.take() else {
+            return Ok(());
+        };
+        thread
+            .join()
+            .map_err(|_| anyhow!("a thread panicked while stopping containers"))?
     }
 }
 
@@ -109,6 +125,13 @@ impl Breakage for Away<'_> {
                 }
                 Ok(())
             }
+            How::ShutDown => {
+                self.is_away = true;
+                // `docker stop` returns only when the containers have exited, which must not delay the other faults.
+                let containers = self.containers.clone();
+                self.shutdown = Some(std::thread::spawn(move || all("stop", &containers)));
+                Ok(())
+            }
             How::Stopped => {
                 self.is_away = true;
                 all("kill", &self.containers)
@@ -121,15 +144,16 @@ impl Breakage for Away<'_> {
     }
 
     fn prove(&mut self) -> anyhow::Result<()> {
+        self.await_shutdown()?;
         let is_so = |(before, now): (&State, &State)| match self.how {
             How::Ended(_) => now.status == "running" && now.started != before.started,
-            How::Stopped => now.status == "exited",
+            How::ShutDown | How::Stopped => now.status == "exited",
             How::Frozen => now.status == "paused",
         };
         let began = Instant::now();
         let mut patience = match self.how {
             How::Ended(grace) => Some(grace).filter(|grace| !grace.is_zero()),
-            How::Stopped | How::Frozen => None,
+            How::ShutDown | How::Stopped | How::Frozen => None,
         };
         loop {
             let now = states(&self.containers()?)?;
@@ -153,13 +177,14 @@ impl Breakage for Away<'_> {
         if !self.is_away {
             return Ok(());
         }
+        let shutdown = self.await_shutdown();
         match self.how {
             How::Ended(_) => {}
-            How::Stopped => all("start", &self.containers()?)?,
+            How::ShutDown | How::Stopped => all("start", &self.containers()?)?,
             How::Frozen => wake(&self.containers()?)?,
         }
         self.is_away = false;
-        Ok(())
+        shutdown
     }
 }
 

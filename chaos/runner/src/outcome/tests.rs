@@ -30,7 +30,7 @@ metadata:
     chaos.bloodraven.shipstream.io/gone: \"0\"
     chaos.bloodraven.shipstream.io/stolen: \"0\"
     chaos.bloodraven.shipstream.io/without-a-writer: 20s
-spec: { action: pod-kill, mode: one, selector: { labelSelectors: { a: b } } }
+spec: { action: pod-kill, gracePeriod: 5, mode: one, selector: { labelSelectors: { a: b } } }
 ";
 
 fn healthy() -> Measured {

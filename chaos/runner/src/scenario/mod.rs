@@ -4,6 +4,7 @@
 //! chaos/scenarios/*.yaml ─► objects, annotations ─► one scenario, and one more for each other load, moment, shape or subset
 //! ```
 
+mod chaos_mesh;
 mod during;
 pub mod object;
 #[cfg(test)]
@@ -158,6 +159,7 @@ impl Scenario {
         {
             bail!("{PREFIX}shapes: no fault in the file supports the shape {shape}");
         }
+        chaos_mesh::check(&objects, &shapes)?;
         let subsets = annotated("subsets").map_or(Ok(false), parse_bool)?;
         let at_rest = annotated("without-a-writer-at-rest").map(duration).transpose()?;
         let harmless = harmless_subsets(annotated("harmless"), &objects)?;
@@ -235,7 +237,15 @@ impl Scenario {
             scenarios.push(self.at(during));
         }
         let other_shapes = shapes.get(1..).unwrap_or_default();
-        scenarios.extend(other_shapes.iter().map(|shape| self.shaped(*shape)));
+        // A cluster runs only the shape `as-written` at rest, so prefer that moment for it.
+        let can_rest = self.during != During::Rest && moments.contains(&During::Rest);
+        scenarios.extend(other_shapes.iter().map(|&shape| {
+            if shape == Shape::AsWritten && can_rest {
+                self.at(During::Rest).shaped(shape)
+            } else {
+                self.shaped(shape)
+            }
+        }));
         if subsets {
             for subset in self.proper_subsets() {
                 scenarios.push(subset.clone());

@@ -14,6 +14,8 @@ use super::Shape;
 
 /// The `apiVersion` of all Chaos Mesh objects.
 pub const API_VERSION: &str = "chaos-mesh.org/v1alpha1";
+/// The `apiVersion` of objects that Chaos Mesh would not inject as the runner does. No cluster accepts it.
+pub const RUNNER_API_VERSION: &str = "chaos.bloodraven.shipstream.io/v1alpha1";
 /// The namespace in which kubeadm runs the control plane's pods.
 pub(crate) const CONTROL_PLANE: &str = "kube-system";
 
@@ -71,8 +73,7 @@ impl Fault {
                 matches!(self, Self::NetworkChaos(chaos) if chaos.action == NetworkAction::Partition)
             }
             Shape::Killed => matches!(self, Self::PodChaos(chaos) if chaos.action == PodAction::PodFailure),
-            Shape::Stopped => matches!(self, Self::PodChaos(chaos) if chaos.action != PodAction::PodFailure),
-            Shape::Frozen => matches!(self, Self::PodChaos(_)),
+            Shape::Stopped | Shape::Frozen => matches!(self, Self::PodChaos(_)),
         }
     }
 
@@ -86,7 +87,7 @@ impl Fault {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Selector {
-    /// The namespaces to search; empty means all.
+    /// The namespaces to search; empty means the object's own.
     #[serde(default)]
     pub namespaces: Vec<String>,
     /// The labels that the pods must have.
@@ -98,7 +99,7 @@ pub struct Selector {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Mode {
-    /// The first selected pod.
+    /// One selected pod: any for Chaos Mesh, and the first for the runner.
     One,
     /// All selected pods.
     All,
@@ -230,9 +231,9 @@ impl PodChaos {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PodAction {
-    /// The pod is killed and replaced.
+    /// The pod is deleted and replaced.
     PodKill,
-    /// The pod is temporarily unavailable.
+    /// The pod's containers shut down cleanly and stay down for a while. Chaos Mesh replaces their images.
     PodFailure,
     /// Single containers are killed, and started again.
     ContainerKill,
@@ -363,9 +364,10 @@ impl Object {
             Ok(Self { manifest, ..object })
         };
         let objects = manifests.into_iter().map(read).collect::<anyhow::Result<Vec<Self>>>()?;
-        if let Some(object) = objects.iter().find(|object| object.api_version != API_VERSION) {
+        let is_unknown = |object: &&Self| ![API_VERSION, RUNNER_API_VERSION].contains(&object.api_version.as_str());
+        if let Some(object) = objects.iter().find(is_unknown) {
             bail!(
-                "{} has apiVersion {}; expected {API_VERSION}",
+                "{} has apiVersion {}; expected {API_VERSION} or {RUNNER_API_VERSION}",
                 object.metadata.name,
                 object.api_version
             );
@@ -393,9 +395,9 @@ impl Object {
         }
     }
 
-    /// Whether the fault targets a cluster's control plane, whose pods are static.
-    pub(crate) fn is_of_control_plane(&self) -> bool {
-        matches!(&self.fault, Fault::PodChaos(chaos) if chaos.selector.namespaces.iter().any(|name| name == CONTROL_PLANE))
+    /// Whether Chaos Mesh accepts the object, and not only the runner.
+    pub fn is_for_chaos_mesh(&self) -> bool {
+        self.api_version == API_VERSION
     }
 
     /// Returns the fault's duration, or `None` for an instantaneous fault.

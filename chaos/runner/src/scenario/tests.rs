@@ -26,7 +26,7 @@ spec: { action: partition, mode: all, selector: { labelSelectors: { a: b } }, di
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata: { name: two, annotations: { chaos.bloodraven.shipstream.io/breaks: a pod } }
-spec: { action: pod-kill, mode: one, selector: { labelSelectors: { a: b } } }
+spec: { action: pod-kill, gracePeriod: 5, mode: one, selector: { labelSelectors: { a: b } } }
 ";
 
 /// A file expands to the scenario as written, plus one for each additional load, activity, shape and subset of objects.
@@ -49,6 +49,20 @@ fn a_file_is_several_scenarios() {
     assert_eq!(scenarios[2].during, During::PlannedFailover);
     assert_eq!(scenarios[3].shape, Shape::Reset);
     assert_eq!(scenarios[6].breaks(), "a pod");
+}
+
+/// If `as-written` is not the first shape, it runs at rest, so that a cluster can run it.
+#[test]
+fn the_shape_of_chaos_mesh_runs_at_rest() {
+    let text = CUTS
+        .replacen("rest, planned-failover", "planned-failover, rest", 1)
+        .replacen("as-written, reset", "reset, as-written", 1);
+    let scenarios = Scenario::read("cuts", &text).unwrap();
+    let found = scenarios
+        .iter()
+        .find(|scenario| scenario.name == "cuts+rest+as-written")
+        .unwrap();
+    assert_eq!((found.during, found.shape), (During::Rest, Shape::AsWritten));
 }
 
 /// A subset that is declared harmless must not block clients or cause a promotion, in any shape.
@@ -104,6 +118,7 @@ fn mistakes_are_named() {
         ("harmless: one", "harmless: one; three", "three"),
         ("subsets: \"true\"", "subsets: \"false\"", "harmless"),
         ("25s", "soon", "soon"),
+        ("direction: both", "direction: to", "one: Chaos Mesh"),
         ("duration: 20s", "device: eth0", "device"),
         (", duration: 20s", "", "duration"),
         ("action: pod-kill", "action: pod-failure", "duration"),
@@ -163,7 +178,8 @@ fn every_phase_meets_a_fault() {
                 scenario.during == during && !scenario.name.contains(':') && scenario.objects[0].metadata.name == part
             });
             let shapes: BTreeSet<String> = there.map(|scenario| scenario.shape.to_string()).collect();
-            assert_eq!(shapes.len(), 3, "{part} during {during}: {shapes:?}");
+            let is_complete = shapes.len() >= 3 && shapes.contains("stopped") && shapes.contains("frozen");
+            assert!(is_complete, "{part} during {during}: {shapes:?}");
         }
     }
 }

@@ -78,7 +78,7 @@ words!(
 words!(
     /// A variant of a fault.
     Shape {
-        /// As the object specifies: packets are dropped, processes are killed.
+        /// As Chaos Mesh injects the object.
         #[default]
         AsWritten = "as-written",
         /// A partition refuses new connections and resets established ones.
