@@ -91,8 +91,8 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
         promises: ctx.file.record(),
         shut_out: ctx.file.is_closed(),
     };
-    let specs = specs((store, context.clock), ctx.group.clone(), site.clone(), can_kill);
-    let actor = SidecarLoop::new((ctx, context.clock), site, left, reporter, move || credentials.end());
+    let specs = specs(store, context.clock, ctx.group.clone(), site.clone(), can_kill);
+    let actor = SidecarLoop::new(ctx, context.clock, site, left, reporter, move || credentials.end());
     let questions = unfold(questions, |mut questions| async move {
         questions.recv().await.map(|question| (question, questions))
     });

@@ -114,12 +114,11 @@ impl PromiseFile {
     }
 
     /// Runs disk I/O on a blocking thread, so that it cannot delay the loop, which must fence on time.
-    async fn blocking(&self, work: impl FnOnce(&Self) -> io::Result<()> + Send + 'static) -> Result<(), String> {
+    async fn blocking(&self, work: impl FnOnce(&Self) -> io::Result<()> + Send + 'static) -> io::Result<()> {
         let file = self.clone();
-        match tokio::task::spawn_blocking(move || work(&file)).await {
-            Ok(outcome) => outcome.map_err(|error| error.to_string()),
-            Err(error) => Err(error.to_string()),
-        }
+        tokio::task::spawn_blocking(move || work(&file))
+            .await
+            .map_err(io::Error::other)?
     }
 
     fn change(&self, change: impl FnOnce(&mut OnDisk)) -> io::Result<()> {
@@ -142,19 +141,19 @@ impl PromiseFile {
 }
 
 impl Disk for PromiseFile {
-    async fn keep(&self, record: PromiseRecord) -> Result<(), String> {
+    async fn keep(&self, record: PromiseRecord) -> io::Result<()> {
         self.blocking(move |file| file.keep(record)).await
     }
 
-    async fn note_closed(&self, closed: bool) -> Result<(), String> {
+    async fn note_closed(&self, closed: bool) -> io::Result<()> {
         self.blocking(move |file| file.set_closed(closed)).await
     }
 
-    async fn note_semi_sync(&self) -> Result<(), String> {
+    async fn note_semi_sync(&self) -> io::Result<()> {
         self.blocking(Self::note_semi_sync).await
     }
 
-    async fn test(&self) -> Result<(), String> {
+    async fn test(&self) -> io::Result<()> {
         self.blocking(Self::test).await
     }
 

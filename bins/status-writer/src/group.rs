@@ -47,7 +47,7 @@ impl GroupTask {
     /// Maintains the group's records until the group is deleted or the process stops.
     pub(crate) async fn run(self, GroupInputs { key, mailbox, pending }: GroupInputs<Acknowledgement>) {
         let site_prober = self.site_prober(&key);
-        let records = GroupRecords::new((self.store, self.bus, self.clock), key, Arc::new(report::report))
+        let records = GroupRecords::new(self.store, self.bus, self.clock, key, Arc::new(report::report))
             .with_pending_facts(pending)
             .with_site_prober(site_prober);
         let inputs = mailbox.take_until(self.cancel.cancelled());

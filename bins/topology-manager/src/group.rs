@@ -47,7 +47,7 @@ pub(crate) fn spawn(
     tasks.spawn(format!("looks {key}"), looks);
     let presence = presence_answers(connection, key, tools.ctx.clock).boxed();
     let (seen, _) = watch::channel(PrimarySight::Undecided);
-    for (name, task) in group::tasks(tools, || feed.subscribe(), generation, (presence, seen)) {
+    for (name, task) in group::tasks(tools, || feed.subscribe(), generation, presence, seen) {
         tasks.spawn(Arc::<str>::from(name), task);
     }
 }

@@ -27,8 +27,14 @@ async fn start(context: Context<DatabaseConfig>, clients: Clients) -> Result<(),
     let sidecars = context.config.sidecars.client(context.clock)?;
     let sidecars = sidecars.allowing(clients.allowed_hosts.clone());
     let latest_probes = LatestProbes::default();
-    let seen = (steps.clone(), latest_probes.clone());
-    watch::spawn(&context, &clients, (ctx.clone(), sidecars.clone()), seen);
-    let work = TopologyManager::new(ctx, (clients.bus.clone(), sidecars), (steps, latest_probes));
+    watch::spawn(
+        &context,
+        &clients,
+        ctx.clone(),
+        sidecars.clone(),
+        steps.clone(),
+        latest_probes.clone(),
+    );
+    let work = TopologyManager::new(ctx, clients.bus.clone(), sidecars, steps, latest_probes);
     serve(&context, &clients, work).await
 }

@@ -19,8 +19,10 @@ use crate::{group, report};
 pub(crate) fn spawn(
     context: &Context<DatabaseConfig>,
     clients: &Clients,
-    (ctx, sidecars): (DatabaseContext, SidecarClient),
-    (steps, latest_probes): (Steps, LatestProbes),
+    ctx: DatabaseContext,
+    sidecars: SidecarClient,
+    steps: Steps,
+    latest_probes: LatestProbes,
 ) {
     let news = group_news(context, clients, "groups").inspect({
         let latest_probes = latest_probes.clone();
@@ -38,7 +40,8 @@ pub(crate) fn spawn(
         let generation = steps.generation(key);
         let name = format!("dry runs {key}");
         let answers = answer_all(
-            (ctx.clone(), sidecars.clone()),
+            ctx.clone(),
+            sidecars.clone(),
             dry_runs.clone(),
             feed.subscribe(),
             cancel.child_token(),

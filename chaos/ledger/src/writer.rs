@@ -123,7 +123,13 @@ impl Writer {
         };
         let at = self.shared.timeline.stamp();
         let (code, message) = match opened {
-            Ok(Ok((conn, insert, (server_uuid, server_host, server_port)))) => {
+            Ok(Ok(Connected {
+                conn,
+                insert,
+                server_uuid,
+                server_host,
+                server_port,
+            })) => {
                 let number = SessionNumber(self.shared.sessions.fetch_add(1, Ordering::Relaxed));
                 tracing::debug!(
                     writer = self.number.0,
@@ -226,14 +232,15 @@ impl Writer {
             },
             Err(elapsed) => unknown(classify::STATEMENT_TIMEOUT, elapsed.to_string()),
         };
-        self.remember(session.number, key, (sent, ended), outcome)
+        self.remember(session.number, key, sent, ended, outcome)
     }
 
     fn remember(
         &mut self,
         session: SessionNumber,
         key: String,
-        (sent, ended): (Stamp, Stamp),
+        sent: Stamp,
+        ended: Stamp,
         outcome: Outcome,
     ) -> Result<bool, StoreGone> {
         let acknowledged = match &outcome {
@@ -292,15 +299,30 @@ impl Writer {
     }
 }
 
-/// Returns a connection, the prepared `INSERT`, and the server's `@@server_uuid`, `@@hostname` and `@@port`.
-async fn greet(target: &Target, insert: &str) -> Result<(Conn, Statement, (String, String, u16)), mysql_async::Error> {
+/// A new connection, its prepared `INSERT`, and the identity of its server.
+struct Connected {
+    conn: Conn,
+    insert: Statement,
+    server_uuid: String,
+    server_host: String,
+    server_port: u16,
+}
+
+/// Connects, identifies the server and prepares the `INSERT`.
+async fn greet(target: &Target, insert: &str) -> Result<Connected, mysql_async::Error> {
     let mut conn = Conn::new(target.options.clone()).await?;
-    let identity = conn
-        .query_first("SELECT @@server_uuid, @@hostname, @@port")
-        .await?
-        .ok_or_else(|| mysql_async::Error::Other("the server did not return its identity".into()))?;
+    let (server_uuid, server_host, server_port) =
+        conn.query_first("SELECT @@server_uuid, @@hostname, @@port")
+            .await?
+            .ok_or_else(|| mysql_async::Error::Other("the server did not return its identity".into()))?;
     let insert = conn.prep(insert).await?;
-    Ok((conn, insert, identity))
+    Ok(Connected {
+        conn,
+        insert,
+        server_uuid,
+        server_host,
+        server_port,
+    })
 }
 
 fn unknown(code: &str, message: String) -> Outcome {

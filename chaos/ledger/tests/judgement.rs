@@ -8,10 +8,10 @@ use support::{Story, at};
 /// A planned failover: iad serves until 100 ms, pdx from 120 ms.
 fn clean_move() -> Story {
     let mut story = Story::lasting(200);
-    story.serve("iad", 0, (0, 100));
-    story.serve("iad", 1, (5, 100));
-    story.serve("pdx", 2, (120, 200));
-    story.serve("pdx", 3, (125, 200));
+    story.serve("iad", 0, 0, 100);
+    story.serve("iad", 1, 5, 100);
+    story.serve("pdx", 2, 120, 200);
+    story.serve("pdx", 3, 125, 200);
     story
 }
 
@@ -54,12 +54,12 @@ fn a_clean_hand_over_is_clean() {
 #[test]
 fn there_and_back_is_no_overlap() {
     let mut story = Story::lasting(400);
-    story.serve("iad", 0, (0, 100));
-    story.serve("iad", 1, (5, 100));
-    story.serve("pdx", 2, (120, 200));
-    story.serve("pdx", 3, (125, 200));
-    story.serve("iad", 4, (240, 400));
-    story.serve("iad", 5, (245, 400));
+    story.serve("iad", 0, 0, 100);
+    story.serve("iad", 1, 5, 100);
+    story.serve("pdx", 2, 120, 200);
+    story.serve("pdx", 3, 125, 200);
+    story.serve("iad", 4, 240, 400);
+    story.serve("iad", 5, 245, 400);
     let report = story.judge();
     assert!(report.is_clean(), "{report}");
     let periods: Vec<_> = report
@@ -79,9 +79,9 @@ fn there_and_back_is_no_overlap() {
 #[test]
 fn a_held_session_beside_the_new_primary_is_an_overlap() {
     let mut story = Story::lasting(300);
-    story.serve("iad", 0, (0, 200));
-    story.serve("iad", 1, (5, 50));
-    story.serve("pdx", 2, (100, 300));
+    story.serve("iad", 0, 0, 200);
+    story.serve("iad", 1, 5, 50);
+    story.serve("pdx", 2, 100, 300);
     let report = story.judge();
     assert!(!report.is_clean());
     assert_eq!(report.overlaps.len(), 1);
@@ -95,8 +95,8 @@ fn a_held_session_beside_the_new_primary_is_an_overlap() {
 #[test]
 fn one_foreign_write_within_a_session_is_an_overlap() {
     let mut story = Story::lasting(100);
-    story.serve("iad", 0, (0, 100));
-    story.keep("pdx", 1, 1_000, (52, 53));
+    story.serve("iad", 0, 0, 100);
+    story.keep("pdx", 1, 1_000, 52, 53);
     let report = story.judge();
     assert!(!report.is_clean());
     assert_eq!((report.overlaps[0].start, report.overlaps[0].end), (at(52), at(53)));
@@ -108,9 +108,9 @@ fn one_foreign_write_within_a_session_is_an_overlap() {
 #[test]
 fn a_late_acknowledgement_is_no_overlap() {
     let mut story = Story::lasting(300);
-    story.serve("iad", 0, (0, 90));
-    story.keep("iad", 0, 500, (90, 180));
-    story.serve("pdx", 1, (120, 300));
+    story.serve("iad", 0, 0, 90);
+    story.keep("iad", 0, 500, 90, 180);
+    story.serve("pdx", 1, 120, 300);
     let report = story.judge();
     assert!(report.is_clean(), "{report}");
 }
@@ -120,10 +120,10 @@ fn a_late_acknowledgement_is_no_overlap() {
 #[test]
 fn a_write_in_flight_through_there_and_back_is_no_overlap() {
     let mut story = Story::lasting(300);
-    story.serve("iad", 0, (0, 50));
-    story.keep("iad", 0, 500, (50, 200));
-    story.serve("pdx", 1, (100, 150));
-    story.keep("iad", 0, 501, (210, 211));
+    story.serve("iad", 0, 0, 50);
+    story.keep("iad", 0, 500, 50, 200);
+    story.serve("pdx", 1, 100, 150);
+    story.keep("iad", 0, 501, 210, 211);
     let report = story.judge();
     assert!(report.is_clean(), "{report}");
 }
@@ -137,13 +137,15 @@ fn slow_writes_still_show_an_overlap() {
             "iad",
             0,
             100 + u64::try_from(round).unwrap(),
-            (round * 300, round * 300 + 250),
+            round * 300,
+            round * 300 + 250,
         );
         story.keep(
             "pdx",
             1,
             200 + u64::try_from(round).unwrap(),
-            (1_000 + round * 300, 1_000 + round * 300 + 250),
+            1_000 + round * 300,
+            1_000 + round * 300 + 250,
         );
     }
     let report = story.judge();
@@ -157,7 +159,7 @@ fn slow_writes_still_show_an_overlap() {
 #[test]
 fn an_absent_id_is_gone() {
     let mut story = clean_move();
-    let key = story.promise("iad", 0, 777, (97, 98));
+    let key = story.promise("iad", 0, 777, 97, 98);
     let report = story.judge();
     assert!(!report.is_clean());
     assert_eq!((report.gone, report.stolen, report.intact), (1, 0, 36));
@@ -170,8 +172,8 @@ fn an_absent_id_is_gone() {
 #[test]
 fn a_reassigned_id_is_stolen() {
     let mut story = clean_move();
-    story.promise("iad", 0, 777, (97, 98));
-    story.keep("pdx", 2, 777, (210, 211));
+    story.promise("iad", 0, 777, 97, 98);
+    story.keep("pdx", 2, 777, 210, 211);
     let report = story.judge();
     assert!(!report.is_clean());
     assert_eq!((report.gone, report.stolen, report.intact), (0, 1, 37));
@@ -182,7 +184,7 @@ fn a_reassigned_id_is_stolen() {
 #[test]
 fn a_key_under_another_id_is_not_intact() {
     let mut story = clean_move();
-    let key = story.promise("iad", 0, 777, (97, 98));
+    let key = story.promise("iad", 0, 777, 97, 98);
     story.survive(778, key.as_str());
     assert_eq!(story.judge().gone, 1);
 }
@@ -192,10 +194,10 @@ fn a_key_under_another_id_is_not_intact() {
 #[test]
 fn an_unknown_write_is_no_damage() {
     let mut story = clean_move();
-    let present = story.unconfirmed(UnconfirmedKind::Unknown, "iad", "connection-lost", (97, 99));
+    let present = story.unconfirmed(UnconfirmedKind::Unknown, "iad", "connection-lost", 97, 99);
     story.survive(901, present.as_str());
-    story.unconfirmed(UnconfirmedKind::Unknown, "iad", "connection-lost", (98, 99));
-    story.unconfirmed(UnconfirmedKind::Refused, "iad", "1290", (100, 101));
+    story.unconfirmed(UnconfirmedKind::Unknown, "iad", "connection-lost", 98, 99);
+    story.unconfirmed(UnconfirmedKind::Refused, "iad", "1290", 100, 101);
     let report = story.judge();
     assert!(report.is_clean(), "{report}");
     assert_eq!((report.unknown.present, report.unknown.absent), (1, 1));
@@ -212,7 +214,7 @@ fn an_unknown_write_is_no_damage() {
 #[test]
 fn an_outage_that_never_ends_is_an_outage() {
     let mut story = Story::lasting(1_000);
-    story.serve("iad", 0, (0, 100));
+    story.serve("iad", 0, 0, 100);
     let report = story.judge();
     assert_eq!(report.write_outage_ms, 909.0);
     assert!(!report.outage_between(at(500), at(600)).unwrap().ended);
@@ -222,11 +224,11 @@ fn an_outage_that_never_ends_is_an_outage() {
 #[test]
 fn the_time_between_runs_is_no_outage() {
     let mut story = Story::lasting(100);
-    story.serve("iad", 0, (0, 100));
+    story.serve("iad", 0, 0, 100);
     let mut second = story.history.activities[0].clone();
     (second.started, second.stopped) = (at(5_000), Some(at(5_100)));
     story.history.activities.push(second);
-    story.serve("iad", 1, (5_000, 5_050));
+    story.serve("iad", 1, 5_000, 5_050);
     assert_eq!(story.judge().write_outage_ms, 59.0);
 }
 
@@ -287,7 +289,7 @@ fn silence_is_not_clean() {
 #[test]
 fn the_report_is_json_and_a_table() {
     let mut story = clean_move();
-    story.promise("iad", 0, 777, (97, 98));
+    story.promise("iad", 0, 777, 97, 98);
     let report = story.judge();
     let json = serde_json::to_value(&report).unwrap();
     for field in [

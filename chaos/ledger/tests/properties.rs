@@ -63,7 +63,8 @@ fn play(terms: &[Term]) -> (Story, i64) {
             story.serve(
                 if term.pdx { "pdx" } else { "iad" },
                 session,
-                (now + phase, now + term.length),
+                now + phase,
+                now + term.length,
             );
             session += 1;
         }
@@ -112,9 +113,8 @@ proptest! {
                     stolen += 1;
                 }
                 Injected::UnknownPresent | Injected::UnknownAbsent => {
-                    let times = (0, 1);
                     let kind = bloodraven_ledger::UnconfirmedKind::Unknown;
-                    let key = story.unconfirmed(kind, "iad", "connection-lost", times);
+                    let key = story.unconfirmed(kind, "iad", "connection-lost", 0, 1);
                     if fault == Injected::UnknownPresent {
                         story.survive(1_000_000 + write.id, key.as_str());
                         present += 1;
@@ -147,7 +147,7 @@ proptest! {
         let (mut story, _) = play(&terms);
         let start: i64 = terms[..chosen].iter().map(|term| term.length + term.outage).sum();
         let next = start + terms[chosen].length + terms[chosen].outage;
-        story.serve(if terms[chosen].pdx { "pdx" } else { "iad" }, 900, (start + 7, next + extra));
+        story.serve(if terms[chosen].pdx { "pdx" } else { "iad" }, 900, start + 7, next + extra);
         let report = story.judge();
         prop_assert!(!report.is_clean());
         prop_assert_eq!(report.overlaps.len(), 1);

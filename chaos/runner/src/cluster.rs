@@ -117,7 +117,7 @@ impl Cluster<'_> {
         let broken = faults.iter().map(end).max().unwrap_or_default();
         lasts += broken;
         self.start_clients(&before, broken, lasts + STEP_TIMEOUT).await?;
-        let played = self.break_and_judge((scenario, &faults), &before, lasts).await;
+        let played = self.break_and_judge(scenario, &faults, &before, lasts).await;
         // A group that cannot be evaluated after the faults counts as a failure.
         Ok(played
             .unwrap_or_else(|error| Outcome::failed(scenario, format!("the group cannot be evaluated: {error:#}"))))
@@ -165,7 +165,8 @@ impl Cluster<'_> {
 
     async fn break_and_judge(
         &self,
-        (scenario, faults): (&Scenario, &[(Duration, &Object)]),
+        scenario: &Scenario,
+        faults: &[(Duration, &Object)],
         before: &Group,
         lasts: Duration,
     ) -> anyhow::Result<Outcome> {

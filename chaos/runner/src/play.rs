@@ -46,7 +46,7 @@ pub(crate) async fn play(group: &ComposeGroup<'_>, scenario: &Scenario, folder: 
     let logins = logins.collect::<anyhow::Result<_>>()?;
     let observer = Observer::start(group.object.clone(), group.write_lease(), logins);
     let begun = clients.now();
-    let mut scene = Scene::new((group, scenario), &clients, &observer);
+    let mut scene = Scene::new(group, scenario, &clients, &observer);
     let played = scene.play().await;
     let not_reloaded = played
         .as_ref()
@@ -70,7 +70,7 @@ pub(crate) async fn play(group: &ComposeGroup<'_>, scenario: &Scenario, folder: 
     };
     drop(scene);
     // A group that cannot be evaluated after the faults counts as a failure.
-    let judged = end.judge((group, scenario, &before), clients, observer).await;
+    let judged = end.judge(group, scenario, &before, clients, observer).await;
     Ok(judged.unwrap_or_else(|error| Outcome::failed(scenario, format!("the group cannot be evaluated: {error:#}"))))
 }
 
@@ -89,7 +89,9 @@ impl End {
     /// Waits for the group to recover, and compares its data with the acknowledged writes.
     async fn judge(
         mut self,
-        (group, scenario, before): (&ComposeGroup<'_>, &Scenario, &Group),
+        group: &ComposeGroup<'_>,
+        scenario: &Scenario,
+        before: &Group,
         clients: Clients,
         observer: Observer,
     ) -> anyhow::Result<Outcome> {
@@ -124,7 +126,8 @@ impl End {
             scenario,
             verdict,
             nothing_shown,
-            (self.windows, seen),
+            self.windows,
+            seen,
             &judged,
         ))
     }

@@ -82,9 +82,9 @@ impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
         else {
             return Ok(false);
         };
-        let address = client_address(group, site).map_err(failed)?;
+        let address = client_address(group, site).map_err(|cause| failed(cause.to_string()))?;
         let wanted = Addresses::from([(address, dns.ttl)]);
-        let (before, answered) = self.replace(group, (dns, update), &wanted, still).await?;
+        let (before, answered) = self.replace(group, dns, update, &wanted, still).await?;
         self.remove_former_record(group, dns, update).await?;
         let changed = before != answered;
         let published = Published {
@@ -99,7 +99,8 @@ impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
     async fn replace<'a>(
         &self,
         group: &Group,
-        (dns, update): (&DnsSpec, &DnsUpdateSpec),
+        dns: &DnsSpec,
+        update: &DnsUpdateSpec,
         wanted: &Addresses,
         still: &'a StillStands<'a>,
     ) -> Result<(Addresses, Addresses), PublicationError> {
@@ -111,7 +112,7 @@ impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
             return Ok((before.clone(), before));
         }
         let key = self.key(group, update).await?;
-        still().await.map_err(|detail| error(group, detail))?;
+        still().await.map_err(|cause| error(group, cause.to_string()))?;
         target
             .update(&before, wanted, &key, &self.clock)
             .await

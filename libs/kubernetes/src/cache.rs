@@ -9,7 +9,7 @@ use secrecy::SecretString;
 
 use crate::pods::{KnownPods, Labels, Pod, Pods, value};
 use crate::publication::error;
-use crate::secrets::read_secret;
+use crate::secrets::{SecretError, read_secret};
 
 /// The label for a cache's role.
 const ROLE: &str = "shipstream.io/dragonfly-role";
@@ -63,11 +63,11 @@ impl KubernetesCaches {
         let Some(auth) = group.spec.dragonfly.as_ref().and_then(|cache| cache.auth.as_ref()) else {
             return Ok(None);
         };
-        let failed = |detail: String| PasswordError {
+        let failed = |cause: SecretError| PasswordError {
             group: group.key.to_string(),
             secret: auth.secret_name.clone(),
             key: auth.password_key.clone(),
-            detail,
+            detail: cause.to_string(),
         };
         read_secret(
             &self.client,
@@ -92,13 +92,13 @@ impl CachePublication for KubernetesCaches {
         if problems.is_empty() {
             Ok(changed)
         } else {
-            Err(error(group, "the cache's labels", problems.join("; ")))
+            Err(error(group, "the cache's labels", problems.to_string()))
         }
     }
 
     async fn cache_pods(&self, group: &Group, site: &SiteName) -> Result<Vec<CachePod>, PublicationError> {
         let pods = self.pods(group).of_site(site).await;
-        let pods = pods.map_err(|problem| error(group, "the cache's pods", problem))?;
+        let pods = pods.map_err(|problem| error(group, "the cache's pods", problem.to_string()))?;
         let described = |pod: &Pod| CachePod {
             uid: pod.uid().unwrap_or_default(),
             manager: (value(pod, OPERATOR.0) == Some(OPERATOR.1)).then(|| "the Dragonfly operator".to_owned()),

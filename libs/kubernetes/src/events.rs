@@ -117,14 +117,14 @@ impl EventSink {
     }
 
     /// Queues an Event, or drops it when the queue is full.
-    pub(crate) fn emit(&self, group: &Group, reason: EventReason, message: &str) {
+    pub(crate) fn emit(&self, group: &Group, reason: EventReason, message: &str, outcome: Option<Outcome>) {
         let emitted = Emitted {
             key: group.key.clone(),
             resource_version: group.resource_version.to_string(),
             event_key: EventKey {
                 uid: group.uid.clone(),
                 reason,
-                note: note(reason, message),
+                note: note(reason, message, outcome),
             },
             at: (self.now)(),
             due: Instant::now() + SEND_DELAY,
@@ -259,8 +259,8 @@ impl RecentEvents {
 
 /// Builds the Event's note: the message, followed by a link to the runbook. A rolled-back run needs no action and gets
 /// no link.
-fn note(reason: EventReason, message: &str) -> String {
-    let is_rolled_back = message.starts_with(Outcome::RolledBack.as_str());
+fn note(reason: EventReason, message: &str, outcome: Option<Outcome>) -> String {
+    let is_rolled_back = reason == EventReason::PlannedFailoverFailed && outcome == Some(Outcome::RolledBack);
     let link = match Section::of_event(reason).filter(|_| !is_rolled_back) {
         Some(section) => format!(" ({})", section.link()),
         None => String::new(),
@@ -315,19 +315,16 @@ mod tests {
     #[test]
     fn events_lead_to_the_runbook() {
         let link = " (k8s/runbook.md#mysqlgroupwithoutwriter)";
-        let lost = note(EventReason::NoPrimaryDetected, "no site is writable");
+        let lost = note(EventReason::NoPrimaryDetected, "no site is writable", None);
         assert_eq!(lost, format!("no site is writable{link}"));
-        let long = note(EventReason::NoPrimaryDetected, &"é".repeat(NOTE_LENGTH));
+        let long = note(EventReason::NoPrimaryDetected, &"é".repeat(NOTE_LENGTH), None);
         assert!(
             long.len() <= NOTE_LENGTH && long.starts_with("éé") && long.ends_with(link),
             "{long}"
         );
-        assert_eq!(note(EventReason::PlannedFailoverStarted, "to pdx"), "to pdx");
+        assert_eq!(note(EventReason::PlannedFailoverStarted, "to pdx", None), "to pdx");
         for (outcome, has_link) in [(Outcome::RolledBack, false), (Outcome::SourceLeftFenced, true)] {
-            let ended = note(
-                EventReason::PlannedFailoverFailed,
-                &format!("{outcome} (LagTimeout): it lags"),
-            );
+            let ended = note(EventReason::PlannedFailoverFailed, "the target lags", Some(outcome));
             assert_eq!(ended.contains("#mysqlfailoverneedshuman"), has_link, "{ended}");
         }
     }

@@ -45,6 +45,39 @@ struct SitePods {
     at: Instant,
 }
 
+/// A pod, its site, and the labels that it should have.
+struct ListedPod<'a> {
+    site: SiteName,
+    pod: Pod,
+    labels: &'a Labels,
+}
+
+/// Why pods could not be listed or labelled.
+#[derive(Debug, thiserror::Error)]
+enum PodError {
+    #[error("{0} is not a site of the group")]
+    UnknownSite(SiteName),
+    #[error("{application} pods of {}: {failure}", .sites.join(", "))]
+    List {
+        application: &'static str,
+        sites: Vec<String>,
+        failure: Failure,
+    },
+    #[error("pod {name}: {failure}")]
+    Patch { name: String, failure: Failure },
+}
+
+/// The errors of requests that were sent independently of each other.
+#[derive(Debug, Default, thiserror::Error)]
+#[error("{}", .0.iter().map(PodError::to_string).collect::<Vec<_>>().join("; "))]
+pub(crate) struct PodErrors(Vec<PodError>);
+
+impl PodErrors {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
 /// The pods of one application across a group's sites.
 pub(crate) struct Pods<'a> {
     pub(crate) client: &'a Client,
@@ -65,7 +98,7 @@ impl Pods<'_> {
         &self,
         wanted: &BTreeMap<SiteName, Labels>,
         urgent: fn(&Pod, &Labels) -> bool,
-    ) -> (u32, Vec<String>) {
+    ) -> (u32, PodErrors) {
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &self.group.key.namespace);
         let (mut changed, mut is_certain) = (0, self.known.covers(&self.group.key, wanted));
         for which in [urgent, |_, _| true] {
@@ -79,11 +112,11 @@ impl Pods<'_> {
             }
         }
         if changed > 0 && is_certain {
-            return (changed, Vec::new());
+            return (changed, PodErrors::default());
         }
         let (pods, mut problems) = self.find(&api, wanted).await;
-        let differing = pods.iter().filter(|(_, pod, labels)| differs(pod, labels));
-        let differing = differing.map(|(_, pod, labels)| (pod, *labels));
+        let differing = pods.iter().filter(|listed| differs(&listed.pod, listed.labels));
+        let differing = differing.map(|listed| (&listed.pod, listed.labels));
         let (first, others): (Vec<_>, Vec<_>) = differing.partition(|(pod, labels)| urgent(pod, labels));
         for pods in [first, others] {
             // Patch each pod independently: removing a role from one pod must not wait for adding it to another.
@@ -91,7 +124,7 @@ impl Pods<'_> {
                 match result {
                     Ok(true) => changed += 1,
                     Ok(false) => {}
-                    Err(problem) => problems.push(problem),
+                    Err(problem) => problems.0.push(problem),
                 }
             }
         }
@@ -104,14 +137,14 @@ impl Pods<'_> {
     }
 
     /// Lists the pods of one site, bypassing the cache.
-    pub(crate) async fn of_site(&self, site: &SiteName) -> Result<Vec<Pod>, String> {
+    pub(crate) async fn of_site(&self, site: &SiteName) -> Result<Vec<Pod>, PodErrors> {
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &self.group.key.namespace);
         let wanted = BTreeMap::from([(site.clone(), Labels::new())]);
         let (pods, problems) = self.find(&api, &wanted).await;
         if !problems.is_empty() {
-            return Err(problems.join("; "));
+            return Err(problems);
         }
-        Ok(pods.into_iter().map(|(_, pod, _)| pod).collect())
+        Ok(pods.into_iter().map(|listed| listed.pod).collect())
     }
 
     /// Lists the pods of the sites in `wanted`. Returns each pod with its desired labels, and any errors. One request
@@ -120,13 +153,13 @@ impl Pods<'_> {
         &self,
         api: &Api<Pod>,
         wanted: &'w BTreeMap<SiteName, Labels>,
-    ) -> (Vec<(SiteName, Pod, &'w Labels)>, Vec<String>) {
-        let mut problems = Vec::new();
+    ) -> (Vec<ListedPod<'w>>, PodErrors) {
+        let mut problems = PodErrors::default();
         let mut selectors: BTreeMap<String, Vec<(&SiteSpec, &Labels)>> = BTreeMap::new();
         for (name, labels) in wanted {
             match self.group.site(name) {
                 Some(site) => selectors.entry(self.selector(site)).or_default().push((site, labels)),
-                None => problems.push(format!("{name} is not a site of the group")),
+                None => problems.0.push(PodError::UnknownSite(name.clone())),
             }
         }
         let lists = selectors.into_iter().map(|(selector, sites)| async move {
@@ -140,11 +173,19 @@ impl Pods<'_> {
             match listed {
                 Ok(listed) => pods.extend(listed.items.into_iter().filter_map(|pod| {
                     let (site, labels) = sites.iter().find(|(site, _)| self.belongs_to_site(&pod, site))?;
-                    Some((site.name.clone(), pod, *labels))
+                    Some(ListedPod {
+                        site: site.name.clone(),
+                        pod,
+                        labels,
+                    })
                 })),
                 Err(failure) => {
-                    let names: Vec<&str> = sites.iter().map(|(site, _)| site.name.as_str()).collect();
-                    problems.push(format!("{} pods of {}: {failure}", self.program, names.join(", ")));
+                    let sites = sites.iter().map(|(site, _)| site.name.to_string()).collect();
+                    problems.0.push(PodError::List {
+                        application: self.program,
+                        sites,
+                        failure,
+                    });
                 }
             }
         }
@@ -200,14 +241,14 @@ impl KnownPods {
     }
 
     /// Caches the pods of the sites in `wanted`, which now have the desired labels.
-    fn keep(&self, group: &GroupKey, wanted: &BTreeMap<SiteName, Labels>, pods: Vec<(SiteName, Pod, &Labels)>) {
+    fn keep(&self, group: &GroupKey, wanted: &BTreeMap<SiteName, Labels>, pods: Vec<ListedPod<'_>>) {
         let at = Instant::now();
         let mut known = self.lock();
         let sites = known.entry(group.clone()).or_default();
         for site in wanted.keys() {
             sites.insert(site.clone(), SitePods { pods: Vec::new(), at });
         }
-        for (site, pod, labels) in pods {
+        for ListedPod { site, pod, labels } in pods {
             let metadata = pod.metadata;
             let mut pod = Pod::default();
             (pod.metadata.name, pod.metadata.uid, pod.metadata.labels) = (metadata.name, metadata.uid, metadata.labels);
@@ -256,14 +297,14 @@ pub(crate) async fn with_request_timeout<T>(
 }
 
 /// Sets all labels of one pod in a single patch. Returns `false` if the pod no longer exists.
-async fn label(api: &Api<Pod>, pod: &Pod, labels: &Labels) -> Result<bool, String> {
+async fn label(api: &Api<Pod>, pod: &Pod, labels: &Labels) -> Result<bool, PodError> {
     let name = pod.name_any();
     // The UID precondition protects a new pod that has since taken the same name.
     let patch = json!({ "metadata": { "uid": pod.uid(), "labels": labels } });
     match with_request_timeout(api.patch(&name, &patch_params(), &Patch::Merge(&patch))).await {
         Ok(_) => Ok(true),
         Err(failure) if failure.is_absent(&name) => Ok(false),
-        Err(failure) => Err(format!("pod {name}: {failure}")),
+        Err(failure) => Err(PodError::Patch { name, failure }),
     }
 }
 
@@ -325,7 +366,11 @@ mod tests {
         let wanted = BTreeMap::from([(iad.clone(), follows.clone()), (pdx.clone(), leads.clone())]);
         let to_label = |urgent| known.to_label(&group, &wanted, urgent).len();
         assert_eq!(to_label(|_, _| true), 0, "no pod is known yet");
-        let seen = |site: &SiteName, labels| (site.clone(), pod(&[]), labels);
+        let seen = |site: &SiteName, labels| ListedPod {
+            site: site.clone(),
+            pod: pod(&[]),
+            labels,
+        };
         known.keep(&group, &wanted, vec![seen(&iad, &leads), seen(&pdx, &follows)]);
         assert_eq!(to_label(|_, _| false), 0, "no pod is urgent");
         assert_eq!(to_label(|_, labels| labels["role"] == Some("primary")), 1);
@@ -340,7 +385,13 @@ mod tests {
         let labels = Labels::from([("role", Some("primary"))]);
         let [iad, pdx] = ["iad", "pdx"].map(|site| BTreeMap::from([(SiteName::new(site), labels.clone())]));
         let both: BTreeMap<SiteName, Labels> = iad.clone().into_iter().chain(pdx.clone()).collect();
-        let seen = |site: &str| vec![(SiteName::new(site), pod(&[]), &labels)];
+        let seen = |site: &str| {
+            vec![ListedPod {
+                site: SiteName::new(site),
+                pod: pod(&[]),
+                labels: &labels,
+            }]
+        };
         let known = KnownPods::default();
         assert!(!known.covers(&group, &iad));
         known.keep(&group, &iad, seen("iad"));

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bloodraven_crd::{API_GROUP, API_VERSION, KIND};
-use bloodraven_ports::{DnsKeys, PodLabels, PodRole, Publication, PublicationError, StillStands, client_address};
+use bloodraven_ports::{
+    ClientAddressError, DnsKeys, PodLabels, PodRole, Publication, PublicationError, StillStands, client_address,
+};
 use bloodraven_types::group::DnsUpdateSpec;
 use bloodraven_types::{Group, SiteName};
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
@@ -58,7 +60,7 @@ impl Publication for KubernetesPublication {
         if problems.is_empty() {
             Ok(changed)
         } else {
-            Err(error(group, "the labels", problems.join("; ")))
+            Err(error(group, "the labels", problems.to_string()))
         }
     }
 
@@ -69,7 +71,7 @@ impl Publication for KubernetesPublication {
         still: &'a StillStands<'a>,
     ) -> Result<bool, PublicationError> {
         let failed = |detail: String| error(group, "the DNS record", detail);
-        let Some(endpoint) = endpoint(group, site).map_err(failed)? else {
+        let Some(endpoint) = endpoint(group, site).map_err(|cause| failed(cause.to_string()))? else {
             return Ok(false);
         };
         let kind = GroupVersionKind::gvk("externaldns.k8s.io", "v1alpha1", "DNSEndpoint");
@@ -85,7 +87,7 @@ impl Publication for KubernetesPublication {
             if live.as_ref().is_some_and(|live| is_published(live, group, &endpoint)) {
                 return Ok(false);
             }
-            still().await.map_err(failed)?;
+            still().await.map_err(|cause| failed(cause.to_string()))?;
             match write_endpoint(&api, live.as_ref(), &endpoint_object(group, &name, &endpoint)).await {
                 Ok(()) => return Ok(true),
                 // ExternalDNS writes the record's status, which also changes the resource version.
@@ -104,9 +106,9 @@ impl DnsKeys for KubernetesPublication {
         let (secret, entry) = (&update.secret_name, &update.secret_key);
         read_secret(&self.client, &group.key.namespace, secret, entry)
             .await
-            .map_err(|detail| {
+            .map_err(|cause| {
                 let what = format!("the TSIG key for the DNS record (Secret {secret}, entry {entry})");
-                error(group, &what, detail)
+                error(group, &what, cause.to_string())
             })
     }
 }
@@ -178,7 +180,7 @@ const fn value(role: PodRole) -> &'static str {
 }
 
 /// Returns the endpoint to publish, or `None` if the group has no DNS record.
-fn endpoint(group: &Group, name: &SiteName) -> Result<Option<Value>, String> {
+fn endpoint(group: &Group, name: &SiteName) -> Result<Option<Value>, ClientAddressError> {
     let Some(dns) = &group.spec.dns else {
         return Ok(None);
     };
@@ -247,7 +249,7 @@ mod tests {
             (&six["recordType"], &six["targets"]),
             (&json!("AAAA"), &json!(["2001:db8::2"]))
         );
-        assert!(of("ord").unwrap_err().contains("no lbIP"));
-        assert!(of("sjc").unwrap_err().contains("no site"));
+        assert_eq!(of("ord"), Err(ClientAddressError::Missing("ord".into())));
+        assert_eq!(of("sjc"), Err(ClientAddressError::UnknownSite("sjc".into())));
     }
 }

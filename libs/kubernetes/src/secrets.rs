@@ -4,7 +4,19 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client};
 use secrecy::SecretString;
 
+use crate::failure::Failure;
 use crate::pods::with_request_timeout;
+
+/// Why a Secret's key could not be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SecretError {
+    #[error("{0}")]
+    Request(Failure),
+    #[error("the Secret has no such key")]
+    NoSuchKey,
+    #[error("the value is not valid UTF-8")]
+    NotUtf8,
+}
 
 /// Reads one key as text, without the trailing newline that editors add. Errors never include the value.
 pub(crate) async fn read_secret(
@@ -12,13 +24,13 @@ pub(crate) async fn read_secret(
     namespace: &str,
     name: &str,
     entry: &str,
-) -> Result<SecretString, String> {
+) -> Result<SecretString, SecretError> {
     let api: Api<Secret> = Api::namespaced(client.clone(), namespace);
     let secret = with_request_timeout(api.get(name))
         .await
-        .map_err(|failure| failure.to_string())?;
+        .map_err(SecretError::Request)?;
     let value = secret.data.as_ref().and_then(|data| data.get(entry));
-    let bytes = value.ok_or_else(|| "the Secret has no such key".to_owned())?;
-    let text = std::str::from_utf8(&bytes.0).map_err(|_| "the value is not valid UTF-8".to_owned())?;
+    let bytes = value.ok_or(SecretError::NoSuchKey)?;
+    let text = std::str::from_utf8(&bytes.0).map_err(|_| SecretError::NotUtf8)?;
     Ok(SecretString::from(text.trim_end_matches(['\r', '\n']).to_owned()))
 }

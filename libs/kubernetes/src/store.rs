@@ -7,7 +7,7 @@ use bloodraven_ports::{AnnotationChanges, Clock, GroupStore, LeaseError, LeaseSt
 use bloodraven_types::cache::DragonflyStatus;
 use bloodraven_types::hold::DeploymentHold;
 use bloodraven_types::preflight::DryRun;
-use bloodraven_types::{EventReason, Group, GroupKey, GroupStatus, LeaseContent, ObjectUid, WriteLease};
+use bloodraven_types::{EventReason, Group, GroupKey, GroupStatus, LeaseContent, ObjectUid, Outcome, WriteLease};
 use kube::Client;
 use serde_json::{Value, json};
 
@@ -259,8 +259,8 @@ impl GroupStore for KubernetesStore {
         self.write_observation(key, uid, &operations, &first).await
     }
 
-    async fn emit(&self, group: &Group, reason: EventReason, message: &str) {
-        self.events.emit(group, reason, message);
+    async fn emit_with_outcome(&self, group: &Group, reason: EventReason, message: &str, outcome: Option<Outcome>) {
+        self.events.emit(group, reason, message, outcome);
     }
 }
 

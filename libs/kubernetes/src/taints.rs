@@ -76,6 +76,15 @@ impl DesiredTaint {
     };
 }
 
+/// Why a node's taint could not be changed.
+#[derive(Debug, thiserror::Error)]
+enum TaintError {
+    #[error("node {node}: {}", explain_failure(.failure))]
+    Request { node: String, failure: Failure },
+    #[error("node {node} was modified concurrently {MAX_ATTEMPTS} times in a row")]
+    Conflicts { node: String },
+}
+
 impl KubernetesTaints {
     /// Creates the adapter.
     pub const fn new(client: Client) -> Self {
@@ -166,7 +175,7 @@ impl KubernetesTaints {
             for result in join_all(changes).await {
                 match result {
                     Ok(change) => outcome.changes.extend(change),
-                    Err(problem) => problems.push(problem),
+                    Err(problem) => problems.push(problem.to_string()),
                 }
             }
         }
@@ -182,7 +191,7 @@ impl KubernetesTaints {
         group: &GroupKey,
         mut node: DynamicObject,
         desired: DesiredTaint,
-    ) -> Result<Option<TaintChange>, String> {
+    ) -> Result<Option<TaintChange>, TaintError> {
         let name = node.name_any();
         for _ in 0..MAX_ATTEMPTS {
             let Some((patch, change)) = patch(group, &node, &desired) else {
@@ -192,18 +201,16 @@ impl KubernetesTaints {
                 Ok(_) => return Ok(change),
                 Err(failure) if failure.is_absent(&name) => return Ok(None),
                 Err(failure) if failure.is_conflict() => {}
-                Err(failure) => return Err(format!("node {name}: {}", explain_failure(&failure))),
+                Err(failure) => return Err(TaintError::Request { node: name, failure }),
             }
             let same = ListParams::default().fields(&format!("metadata.name={name}"));
             match self.list(&same).await.map(|mut nodes| nodes.pop()) {
                 Ok(Some(latest)) => node = latest,
                 Ok(None) => return Ok(None),
-                Err(failure) => return Err(format!("node {name}: {}", explain_failure(&failure))),
+                Err(failure) => return Err(TaintError::Request { node: name, failure }),
             }
         }
-        Err(format!(
-            "node {name} was modified concurrently {MAX_ATTEMPTS} times in a row"
-        ))
+        Err(TaintError::Conflicts { node: name })
     }
 }
 

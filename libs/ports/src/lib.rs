@@ -39,7 +39,7 @@ pub use local::{LocalDatabase, LocalError, LocalLook, SemiSyncWaits};
 pub use password::Password;
 pub use presence::{Actor, PresenceReply};
 pub use publication::{
-    CacheLabels, CachePod, CachePublication, DnsKeys, NodeTaints, PodLabels, PodRole, Publication, PublicationError,
-    StillStands, TaintAction, TaintChange, TaintOutcome, client_address, stands,
+    CacheLabels, CachePod, CachePublication, ClientAddressError, DnsKeys, NodeTaints, PodLabels, PodRole, Publication,
+    PublicationError, StaleDecision, StillStands, TaintAction, TaintChange, TaintOutcome, client_address, stands,
 };
 pub use store::{AnnotationChanges, GroupStore, HoldEvent, HoldStore, SitesUpdate, StoreError};

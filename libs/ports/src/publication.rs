@@ -10,6 +10,8 @@ use bloodraven_types::{Group, GroupKey, SiteName};
 use futures::future::BoxFuture;
 use secrecy::SecretString;
 
+use crate::StoreError;
+
 /// The value of the label `shipstream.io/role` on a site's pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PodRole {
@@ -42,12 +44,29 @@ pub struct PublicationError {
     pub detail: String,
 }
 
+/// Why a decision to publish a site can no longer be relied on.
+#[derive(Debug, thiserror::Error)]
+pub enum StaleDecision {
+    /// The group could not be read again.
+    #[error(transparent)]
+    Unreadable(#[from] StoreError),
+    /// The run that decided is no longer current. Contains the state machine's reason.
+    #[error(transparent)]
+    RunNotLive(Box<dyn std::error::Error + Send + Sync>),
+    /// The run's target is no longer the published primary.
+    #[error("the group's status no longer shows {0} as the writable primary")]
+    TargetNotPrimary(SiteName),
+    /// The group was recreated, is claimed, or has another primary.
+    #[error("the group has changed, and {0} may no longer be its primary")]
+    GroupChanged(SiteName),
+}
+
 /// Checks that a decision is still valid, and returns the reason if not. The process may have been paused since it
 /// decided.
-pub type StillStands<'a> = dyn Fn() -> BoxFuture<'a, Result<(), String>> + Send + Sync + 'a;
+pub type StillStands<'a> = dyn Fn() -> BoxFuture<'a, Result<(), StaleDecision>> + Send + Sync + 'a;
 
 /// A [`StillStands`] check that always passes, for a caller that has only just decided.
-pub fn stands() -> BoxFuture<'static, Result<(), String>> {
+pub fn stands() -> BoxFuture<'static, Result<(), StaleDecision>> {
     Box::pin(ready(Ok(())))
 }
 
@@ -84,17 +103,41 @@ pub trait DnsKeys: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<SecretString, PublicationError>> + Send;
 }
 
+/// Why a site has no address for the DNS record.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ClientAddressError {
+    /// The site is not in the spec.
+    #[error("the group has no site named {0}")]
+    UnknownSite(SiteName),
+    /// The site has no `lbIP`.
+    #[error("{0} has no lbIP")]
+    Missing(SiteName),
+    /// The site's `lbIP` is malformed.
+    #[error("{site} has the lbIP {value:?}, which is not an IP address")]
+    Invalid {
+        /// The site.
+        site: SiteName,
+        /// The value in the spec.
+        value: String,
+    },
+}
+
 /// The address that the group's DNS record has while the site is primary.
 ///
 /// # Errors
 /// When the site is unknown, or its `lbIP` is missing or invalid.
-pub fn client_address(group: &Group, name: &SiteName) -> Result<IpAddr, String> {
+pub fn client_address(group: &Group, name: &SiteName) -> Result<IpAddr, ClientAddressError> {
     let site = group
         .site(name)
-        .ok_or_else(|| format!("the group has no site named {name}"))?;
-    let text = site.lb_ip.as_deref().ok_or_else(|| format!("{name} has no lbIP"))?;
-    text.parse()
-        .map_err(|_| format!("{name} has the lbIP {text:?}, which is not an IP address"))
+        .ok_or_else(|| ClientAddressError::UnknownSite(name.clone()))?;
+    let text = site
+        .lb_ip
+        .as_deref()
+        .ok_or_else(|| ClientAddressError::Missing(name.clone()))?;
+    text.parse().map_err(|_| ClientAddressError::Invalid {
+        site: name.clone(),
+        value: text.to_owned(),
+    })
 }
 
 /// A change to a node's taint.

@@ -6,7 +6,7 @@ use std::future::Future;
 use bloodraven_types::cache::DragonflyStatus;
 use bloodraven_types::group::{GroupStatus, SiteStatus};
 use bloodraven_types::hold::DeploymentHold;
-use bloodraven_types::{EventReason, Group, GroupKey, ObjectUid, SiteName};
+use bloodraven_types::{EventReason, Group, GroupKey, ObjectUid, Outcome, SiteName};
 
 use crate::lease::LeaseStore;
 
@@ -131,5 +131,17 @@ pub trait GroupStore: LeaseStore {
     ) -> impl Future<Output = Result<(), StoreError>> + Send;
 
     /// Emits a Kubernetes Event about the group. Best effort: nothing waits for it (PF-DUR-13).
-    fn emit(&self, group: &Group, reason: EventReason, message: &str) -> impl Future<Output = ()> + Send;
+    fn emit(&self, group: &Group, reason: EventReason, message: &str) -> impl Future<Output = ()> + Send {
+        self.emit_with_outcome(group, reason, message, None)
+    }
+
+    /// Like [`emit`](Self::emit), with the outcome of the run if it has just completed. The outcome determines whether
+    /// the Event links to the runbook.
+    fn emit_with_outcome(
+        &self,
+        group: &Group,
+        reason: EventReason,
+        message: &str,
+        outcome: Option<Outcome>,
+    ) -> impl Future<Output = ()> + Send;
 }

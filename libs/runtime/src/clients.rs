@@ -101,7 +101,7 @@ impl Clients {
             ..StoreOptions::default()
         };
         let store = KubernetesStore::new(client.clone(), context.clock, options);
-        spawn_background_tasks(context, (&connection, &bus), (&own_client, &store));
+        spawn_background_tasks(context, &connection, &bus, &own_client, &store);
         Ok(Self {
             connection,
             bus,
@@ -140,8 +140,10 @@ impl Clients {
 /// checks.
 fn spawn_background_tasks(
     context: &SharedContext,
-    (connection, bus): (&Connection, &NatsBus<SystemClock>),
-    (client, store): (&Client, &KubernetesStore),
+    connection: &Connection,
+    bus: &NatsBus<SystemClock>,
+    client: &Client,
+    store: &KubernetesStore,
 ) {
     let ready = context.health.check("bus");
     let (checked, cancel) = (connection.clone(), context.cancel.clone());

@@ -85,7 +85,7 @@ async fn run_election(context: SharedContext, act: Act) -> Result<(), BoxError> 
     };
     tasks.spawn_loop("leadership", async move {
         let changes = store.changes();
-        leading::lead((store, clock), candidate, terms, (changes, cancel.cancelled())).await;
+        leading::lead(store, clock, candidate, terms, changes, cancel.cancelled()).await;
         metrics::gauge!(LEADER, "binary" => binary).set(0.0);
     });
     Ok(())

@@ -57,18 +57,54 @@ impl Question {
     }
 }
 
-const GROUPS: (&str, &str, &str) = ("shipstream.io", "mysqlfailovergroups", "");
-const STATUS: (&str, &str, &str) = ("shipstream.io", "mysqlfailovergroups", "status");
-const EVENTS: (&str, &str, &str) = ("events.k8s.io", "events", "");
-const PODS: (&str, &str, &str) = ("", "pods", "");
-const ENDPOINTS: (&str, &str, &str) = ("externaldns.k8s.io", "dnsendpoints", "");
-const SECRETS: (&str, &str, &str) = ("", "secrets", "");
-const NODES: (&str, &str, &str) = ("", "nodes", "");
+/// A resource type as an RBAC rule names it. An empty `subresource` means the resource itself.
+#[derive(Clone, Copy)]
+struct Resource {
+    group: &'static str,
+    name: &'static str,
+    subresource: &'static str,
+}
+
+const GROUPS: Resource = Resource {
+    group: "shipstream.io",
+    name: "mysqlfailovergroups",
+    subresource: "",
+};
+const STATUS: Resource = Resource {
+    group: "shipstream.io",
+    name: "mysqlfailovergroups",
+    subresource: "status",
+};
+const EVENTS: Resource = Resource {
+    group: "events.k8s.io",
+    name: "events",
+    subresource: "",
+};
+const PODS: Resource = Resource {
+    group: "",
+    name: "pods",
+    subresource: "",
+};
+const ENDPOINTS: Resource = Resource {
+    group: "externaldns.k8s.io",
+    name: "dnsendpoints",
+    subresource: "",
+};
+const SECRETS: Resource = Resource {
+    group: "",
+    name: "secrets",
+    subresource: "",
+};
+const NODES: Resource = Resource {
+    group: "",
+    name: "nodes",
+    subresource: "",
+};
 
 /// The permissions that a controller needs for its part of a run. `k8s/rbac` grants them.
 fn needed(binary: &str, question: &Question) -> Vec<Needed> {
-    let must = |on: (&'static str, &'static str, &'static str), verbs: &[&'static str]| rights(on, verbs, false);
-    let may = |on: (&'static str, &'static str, &'static str), verbs: &[&'static str]| rights(on, verbs, true);
+    let must = |on: Resource, verbs: &[&'static str]| rights(on, verbs, false);
+    let may = |on: Resource, verbs: &[&'static str]| rights(on, verbs, true);
     match binary {
         "admission" => must(GROUPS, &["get", "list", "watch"]),
         "status-writer" => {
@@ -109,17 +145,13 @@ fn needed(binary: &str, question: &Question) -> Vec<Needed> {
     }
 }
 
-fn rights(
-    (group, resource, subresource): (&'static str, &'static str, &'static str),
-    verbs: &[&'static str],
-    optional: bool,
-) -> Vec<Needed> {
+fn rights(on: Resource, verbs: &[&'static str], optional: bool) -> Vec<Needed> {
     let right = |verb: &&'static str| Needed {
         right: Right {
             verb,
-            group,
-            resource,
-            subresource,
+            group: on.group,
+            resource: on.name,
+            subresource: on.subresource,
         },
         name: None,
         optional,

@@ -103,22 +103,24 @@ impl<W: Work> Groups<W> {
             return;
         };
         let (about, command) = (message.about.clone(), command.clone());
-        let copy = (message.attempt, delivery.is_first_copy());
-        self.post(CommandInput::command(about, command, copy, Acknowledgement(delivery)));
+        let (attempt, first_copy) = (message.attempt, delivery.is_first_copy());
+        let (route, input) = CommandInput::command(about, command, attempt, first_copy, Acknowledgement(delivery));
+        self.post(&route, input);
     }
 
     fn record(&mut self, message: &Message) {
         let about = message.about.clone();
-        match &message.payload {
-            Payload::Record(payload) => self.post(CommandInput::planned(about, &payload.planned_failover)),
-            Payload::Emergency(payload) => self.post(CommandInput::emergency(about, &payload.emergency)),
-            Payload::Fact(_) | Payload::Command(_) => {}
-        }
+        let (route, input) = match &message.payload {
+            Payload::Record(payload) => CommandInput::planned(about, &payload.planned_failover),
+            Payload::Emergency(payload) => CommandInput::emergency(about, &payload.emergency),
+            Payload::Fact(_) | Payload::Command(_) => return,
+        };
+        self.post(&route, input);
     }
 
-    fn post(&mut self, (route, input): (Route, CommandInput<Acknowledgement>)) {
+    fn post(&mut self, route: &Route, input: CommandInput<Acknowledgement>) {
         // A message that does not fit is left on the stream, which redelivers it.
-        let Posted::Opened(mailbox) = self.mailboxes.post(&route, input) else {
+        let Posted::Opened(mailbox) = self.mailboxes.post(route, input) else {
             return;
         };
         let name = format!("commands {}", route.group);
@@ -127,7 +129,7 @@ impl<W: Work> Groups<W> {
         let (messages, cancel) = (self.served.messages.clone(), self.served.cancel.clone());
         self.served.tasks.spawn(name, async move {
             let count = |name, result| messages.count(name, to_message_result(result));
-            commands::serve((&*work, &bus), input.take_until(cancel.cancelled()), &count).await;
+            commands::serve(&*work, &bus, input.take_until(cancel.cancelled()), &count).await;
         });
     }
 }

@@ -80,12 +80,12 @@ impl SidecarClient {
             .map_err(|refused| no_answer(format!("request not sent: {refused}")))?;
         let result = tokio::time::timeout(
             self.timeout,
-            exchange(credentials.client(), (group, site), method, path, body),
+            exchange(credentials.client(), group, site, method, path, body),
         )
         .await;
         let (status, bytes) = result
             .map_err(|_| no_answer(format!("no response within {:?}", self.timeout)))?
-            .map_err(&no_answer)?;
+            .map_err(|error| no_answer(error.to_string()))?;
         if status == StatusCode::OK {
             return serde_json::from_slice(&bytes).map_err(|error| no_answer(format!("invalid response: {error}")));
         }
@@ -97,43 +97,57 @@ impl SidecarClient {
     }
 }
 
+/// Why a request got no response.
+#[derive(Debug, thiserror::Error)]
+enum ExchangeError {
+    #[error("{0} is not a valid DNS name for a certificate")]
+    InvalidName(String),
+    /// The TCP connection or the TLS handshake failed.
+    #[error(transparent)]
+    Connect(#[from] std::io::Error),
+    #[error(transparent)]
+    Request(#[from] http::Error),
+    #[error(transparent)]
+    Http(#[from] hyper::Error),
+    /// The response's body is incomplete or too long.
+    #[error(transparent)]
+    Body(Box<dyn std::error::Error + Send + Sync>),
+    #[error("the connection was closed")]
+    Closed,
+}
+
 async fn exchange(
     config: Arc<ClientConfig>,
-    (group, site): (&GroupKey, &SiteSpec),
+    group: &GroupKey,
+    site: &SiteSpec,
     method: Method,
     path: &str,
     body: Vec<u8>,
-) -> Result<(StatusCode, Bytes), String> {
-    let text = |error: &dyn std::fmt::Display| error.to_string();
+) -> Result<(StatusCode, Bytes), ExchangeError> {
     let name = names::sidecar_certificate(group, &site.name);
-    let name = server_name(&name).ok_or_else(|| format!("{name} is not a valid DNS name for a certificate"))?;
+    let name = server_name(&name).ok_or_else(|| ExchangeError::InvalidName(name.clone()))?;
     let host = site.host.trim_start_matches('[').trim_end_matches(']');
-    let stream = TcpStream::connect((host, site.sidecar_port))
-        .await
-        .map_err(|error| text(&error))?;
-    stream.set_nodelay(true).map_err(|error| text(&error))?;
+    let stream = TcpStream::connect((host, site.sidecar_port)).await?;
+    stream.set_nodelay(true)?;
     let connector = TlsConnector::from(config);
-    let stream = connector.connect(name, stream).await.map_err(|error| text(&error))?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| text(&error))?;
+    let stream = connector.connect(name, stream).await?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let request = http::Request::builder()
         .method(method)
         .uri(path)
         .header("host", "sidecar")
         .header("content-type", "application/json")
-        .body(Full::new(Bytes::from(body)))
-        .map_err(|error| text(&error))?;
+        .body(Full::new(Bytes::from(body)))?;
     let answered = async {
-        let answer = sender.send_request(request).await.map_err(|error| text(&error))?;
+        let answer = sender.send_request(request).await?;
         let status = answer.status();
         let body = Limited::new(answer.into_body(), BODY_LIMIT).collect().await;
-        body.map(|body| (status, body.to_bytes())).map_err(|error| text(&error))
+        body.map(|body| (status, body.to_bytes())).map_err(ExchangeError::Body)
     };
     // This future drives the connection, so cancelling the request also closes the connection.
     tokio::select! {
         answered = answered => answered,
-        ended = connection => Err(ended.map_or_else(|error| text(&error), |()| "the connection was closed".to_owned())),
+        ended = connection => Err(ended.map_or_else(ExchangeError::Http, |()| ExchangeError::Closed)),
     }
 }
 

@@ -50,7 +50,7 @@ pub async fn serve(listener: TcpListener, credentials: Credentials, group: Group
                     let served = handle_connection(stream, &acceptor, &group, responder);
                     match tokio::time::timeout(CONNECTION_TIMEOUT, served).await {
                         Ok(Ok(())) | Err(_) => {}
-                        Ok(Err(error)) => tracing::debug!(error, "a sidecar connection was rejected or failed"),
+                        Ok(Err(error)) => tracing::debug!(%error, "a sidecar connection was rejected or failed"),
                     }
                     drop(permit);
                 });
@@ -63,13 +63,22 @@ pub async fn serve(listener: TcpListener, credentials: Credentials, group: Group
     }
 }
 
+/// Why a connection was not served to its end.
+#[derive(Debug, thiserror::Error)]
+enum ConnectionError {
+    #[error(transparent)]
+    Handshake(std::io::Error),
+    #[error(transparent)]
+    Http(hyper::Error),
+}
+
 async fn handle_connection(
     stream: TcpStream,
     acceptor: &TlsAcceptor,
     group: &GroupKey,
     responder: impl Responder,
-) -> Result<(), String> {
-    let stream = acceptor.accept(stream).await.map_err(|error| error.to_string())?;
+) -> Result<(), ConnectionError> {
+    let stream = acceptor.accept(stream).await.map_err(ConnectionError::Handshake)?;
     let peer: Option<CertificateDer<'static>> = stream
         .get_ref()
         .1
@@ -83,7 +92,7 @@ async fn handle_connection(
     hyper::server::conn::http1::Builder::new()
         .serve_connection(TokioIo::new(stream), service)
         .await
-        .map_err(|error| error.to_string())
+        .map_err(ConnectionError::Http)
 }
 
 async fn respond(

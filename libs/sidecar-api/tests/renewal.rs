@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use bloodraven_ports::{AllowedHosts, Clock as _, Sidecars as _};
+use bloodraven_ports::{AllowedHosts, Clock as _, SidecarError, Sidecars as _};
 use bloodraven_service::SystemClock;
 use bloodraven_sidecar_api::{
     Answer, Credentials, Identity, Request, Responder, SidecarClient, certificate_end, serve,
@@ -111,10 +111,7 @@ fn a_certificate_proves_its_name() {
     let read = |file: &str| std::fs::read_to_string(dir.path().join(file)).unwrap();
     let (certificate, key, trusted) = (read("own/tls.crt"), read("own/tls.key"), read("ca.crt"));
     let now = SystemClock::default().now();
-    assert_eq!(
-        verify_certificate_identity(&certificate, &key, &trusted, name, now),
-        Ok(())
-    );
+    verify_certificate_identity(&certificate, &key, &trusted, name, now).unwrap();
     let end = certificate_end(&certificate).unwrap();
     for (key, trusted, name, at) in [
         (&key, &trusted, name, end.after(Duration::from_secs(1))),
@@ -178,9 +175,9 @@ impl Scene {
         }
     }
 
-    async fn answers(&self) -> Result<(), String> {
+    async fn answers(&self) -> Result<(), SidecarError> {
         let answer = self.client.status(&self.group, &self.site).await;
-        answer.map(drop).map_err(|error| error.to_string())
+        answer.map(drop)
     }
 
     fn days_left(&self) -> u64 {
@@ -203,7 +200,7 @@ impl Scene {
 #[tokio::test(flavor = "multi_thread")]
 async fn replaced_certificates_are_used_without_a_restart() {
     let scene = Scene::begin().await;
-    assert_eq!(scene.answers().await, Ok(()));
+    scene.answers().await.unwrap();
     assert_eq!(scene.days_left(), 10, "the nearest end counts");
     let new = scene.dir.path().join("new");
     scene.at_sidecar.replace(&new.join("sidecar"));
@@ -247,10 +244,10 @@ async fn half_a_replacement_changes_nothing() {
     std::fs::copy(new.join("ca.crt"), half.join("ca.crt")).unwrap();
     scene.at_sidecar.replace(&half);
     assert!(scene.credentials.reload().is_err());
-    assert_eq!(scene.answers().await, Ok(()), "without a key");
+    scene.answers().await.expect("without a key");
     std::fs::copy(scene.dir.path().join("old/sidecar/tls.key"), half.join("tls.key")).unwrap();
     assert!(scene.credentials.reload().is_err());
-    assert_eq!(scene.answers().await, Ok(()), "with the key of another certificate");
+    scene.answers().await.expect("with the key of another certificate");
     std::fs::copy(new.join("tls.key"), half.join("tls.key")).unwrap();
     scene
         .until("the whole pair is taken over", async || scene.days_left() == 20)

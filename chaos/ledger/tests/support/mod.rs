@@ -48,7 +48,7 @@ impl Story {
     }
 
     /// An acknowledged write of `session` on `server`, in flight from `sent` to `acked`; not in the surviving history.
-    pub(crate) fn promise(&mut self, server: &str, session: u64, id: u64, (sent, acked): (i64, i64)) -> WriteKey {
+    pub(crate) fn promise(&mut self, server: &str, session: u64, id: u64, sent: i64, acked: i64) -> WriteKey {
         let key = self.key();
         self.history.acknowledged.push(Acknowledged {
             writer: WriterNumber(u32::try_from(session % 4).unwrap()),
@@ -63,16 +63,16 @@ impl Story {
     }
 
     /// An acknowledged write that survives.
-    pub(crate) fn keep(&mut self, server: &str, session: u64, id: u64, times: (i64, i64)) {
-        let key = self.promise(server, session, id, times);
+    pub(crate) fn keep(&mut self, server: &str, session: u64, id: u64, sent: i64, acked: i64) {
+        let key = self.promise(server, session, id, sent, acked);
         self.survive(id, key.as_str());
     }
 
     /// Acknowledged writes of one session that survive: one each 10 ms from `from` until `until`, 1 ms in flight.
-    pub(crate) fn serve(&mut self, server: &str, session: u64, (from, until): (i64, i64)) {
+    pub(crate) fn serve(&mut self, server: &str, session: u64, from: i64, until: i64) {
         for sent in (from..until).step_by(10) {
             let id = u64::try_from(self.history.acknowledged.len()).unwrap() + 1;
-            self.keep(server, session, id, (sent, sent + 1));
+            self.keep(server, session, id, sent, sent + 1);
         }
     }
 
@@ -82,7 +82,8 @@ impl Story {
         kind: UnconfirmedKind,
         server: &str,
         code: &str,
-        (sent, ended): (i64, i64),
+        sent: i64,
+        ended: i64,
     ) -> WriteKey {
         let key = self.key();
         self.history.unconfirmed.push(Unconfirmed {

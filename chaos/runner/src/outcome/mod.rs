@@ -221,7 +221,8 @@ impl Outcome {
         scenario: &Scenario,
         verdict: Verdict,
         nothing_shown: Option<anyhow::Error>,
-        (faults, seen): (Vec<Window>, Seen),
+        faults: Vec<Window>,
+        seen: Seen,
         judged: &Judged,
     ) -> Self {
         Self {

@@ -46,13 +46,14 @@ pub(super) fn draw(course: &Course) -> String {
     let mut svg = format!("<svg viewBox=\"0 0 {WIDTH} {height:.0}\" role=\"img\">");
     for fault in &course.faults {
         let (from, to) = (scale.x(fault.from), scale.x(fault.to));
-        band(&mut svg, "fault", (from, to), lanes, &fault.what);
+        band(&mut svg, "fault", from, to, lanes, &fault.what);
     }
     for (from, to) in &course.overlaps {
         band(
             &mut svg,
             "overlap",
-            (scale.x(*from), scale.x(*to)),
+            scale.x(*from),
+            scale.x(*to),
             lanes,
             "two sites took writes",
         );
@@ -103,7 +104,7 @@ pub(super) fn draw(course: &Course) -> String {
     svg + "</svg>"
 }
 
-fn band(svg: &mut String, class: &str, (from, to): (f64, f64), bottom: f64, what: &str) {
+fn band(svg: &mut String, class: &str, from: f64, to: f64, bottom: f64, what: &str) {
     let (wide, tall, what) = ((to - from).max(2.0), bottom - TOP, escaped(what));
     let _ = write!(
         svg,

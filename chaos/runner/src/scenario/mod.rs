@@ -176,7 +176,7 @@ impl Scenario {
             bounds,
         };
         let mut scenarios = match set {
-            Set::Catalogue => as_written.all((&loads, &moments, &shapes), subsets),
+            Set::Catalogue => as_written.all(&loads, &moments, &shapes, subsets),
             Set::Matrix if subsets => as_written.matrix_of_subsets(&loads, &shapes),
             Set::Matrix => as_written.matrix(&kinds, &shapes),
         };
@@ -230,7 +230,7 @@ impl Scenario {
     }
 
     /// The scenario as written, plus one for each additional parameter value and, if requested, each subset of objects.
-    fn all(&self, (loads, moments, shapes): (&[Load], &[During], &[Shape]), subsets: bool) -> Vec<Self> {
+    fn all(&self, loads: &[Load], moments: &[During], shapes: &[Shape], subsets: bool) -> Vec<Self> {
         let mut scenarios = vec![self.clone()];
         scenarios.extend(loads.iter().skip(1).map(|load| self.loaded(*load)));
         for &during in moments.iter().skip(1) {

@@ -77,7 +77,8 @@ pub(crate) struct Window {
 
 impl<'a> Scene<'a> {
     pub(crate) fn new(
-        (group, scenario): (&'a ComposeGroup<'a>, &'a Scenario),
+        group: &'a ComposeGroup<'a>,
+        scenario: &'a Scenario,
         clients: &'a Clients,
         observer: &'a Observer,
     ) -> Self {
@@ -132,7 +133,7 @@ impl<'a> Scene<'a> {
         }
         self.prove()?;
         asked.extend(self.fail_over_under_faults().await?);
-        self.last(&pods, (broken, later)).await?;
+        self.last(&pods, broken, later).await?;
         load.end().await?;
         if self.scenario.during == During::FailoverAfterwards {
             self.group.all_follow(&SITES).await?;
@@ -283,11 +284,7 @@ impl<'a> Scene<'a> {
     }
 
     /// Injects the delayed faults when they are due, and removes each fault when it expires.
-    async fn last(
-        &mut self,
-        pods: &Pods,
-        (began, mut later): (Instant, Vec<(Duration, &Object)>),
-    ) -> anyhow::Result<()> {
+    async fn last(&mut self, pods: &Pods, began: Instant, mut later: Vec<(Duration, &Object)>) -> anyhow::Result<()> {
         let mut restarted = false;
         while !later.is_empty() || !self.broken.is_empty() {
             let due: Vec<_> = later.extract_if(.., |(after, _)| *after <= began.elapsed()).collect();

@@ -7,6 +7,7 @@ use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
 use bloodraven_types::{Fact, Group, RunRef, SiteName, Timestamp};
 
+use crate::common::lease::GrantError;
 use crate::common::step_context::{CancelFlag, Refused, StepContext};
 
 /// A pinned session that holds the role lock, and the group as read under that lock.
@@ -30,6 +31,12 @@ pub enum StepError {
     NotYet(String),
     /// A retry would not help; this fact should be reported.
     Ended(Box<Fact>),
+}
+
+impl From<GrantError> for StepError {
+    fn from(error: GrantError) -> Self {
+        Self::NotYet(error.to_string())
+    }
 }
 
 impl From<Refused> for StepError {

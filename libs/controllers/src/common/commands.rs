@@ -141,7 +141,7 @@ impl<R> CommandInput<R> {
 
     /// A command arrived. `attempt` is its attempt number, and `first_copy` means that this is the original delivery,
     /// not a redelivery.
-    pub fn command(about: RunRef, command: Command, (attempt, first_copy): (u64, bool), receipt: R) -> (Route, Self) {
+    pub fn command(about: RunRef, command: Command, attempt: u64, first_copy: bool, receipt: R) -> (Route, Self) {
         let route = Route::of(&about, command.is_of_emergency());
         let input = Self::Command {
             about,
@@ -176,7 +176,8 @@ pub fn with_idle<R: Receipt, C: Clock>(
 /// Executes the commands of one group's planned or emergency failovers until `input` ends. Then cancels the running
 /// command and waits for it to stop.
 pub async fn serve<W: Work, B: Bus, R: Receipt>(
-    (work, bus): (&W, &B),
+    work: &W,
+    bus: &B,
     input: impl Stream<Item = CommandInput<R>> + Send,
     count: CommandCounter<'_>,
 ) {
@@ -219,7 +220,7 @@ pub async fn serve<W: Work, B: Bus, R: Receipt>(
                 command,
                 repeated,
                 receipt,
-            }) => running.extend(commands.decide(&mut slot, about, *command, (repeated, receipt))),
+            }) => running.extend(commands.decide(&mut slot, about, *command, repeated, receipt)),
         }
     }
     slot.close();
@@ -233,7 +234,8 @@ impl<'a, W: Work, B: Bus> Commands<'a, W, B> {
         slot: &mut CommandSlot,
         about: RunRef,
         command: Command,
-        (repeated, receipt): (bool, R),
+        repeated: bool,
+        receipt: R,
     ) -> Option<Running<'a>> {
         let name = command.name();
         match slot.command(&about, command, repeated) {
@@ -262,7 +264,7 @@ impl<'a, W: Work, B: Bus> Commands<'a, W, B> {
                 let (work, bus, count) = (self.work, self.bus, self.count);
                 let task = tracing::info_span!("task", task = format!("{name} {}", about.group));
                 let run = async move {
-                    let fact = carry_out((work, bus), *given, cancel, count).await;
+                    let fact = carry_out(work, bus, *given, cancel, count).await;
                     receipt.done();
                     Some((about, name, fact))
                 };
@@ -273,7 +275,8 @@ impl<'a, W: Work, B: Bus> Commands<'a, W, B> {
 }
 
 async fn carry_out<W: Work, B: Bus>(
-    (work, bus): (&W, &B),
+    work: &W,
+    bus: &B,
     given: GivenCommand<Command>,
     cancel: CancelFlag,
     count: CommandCounter<'_>,

@@ -18,8 +18,10 @@ impl Copies {
     /// `server_uuid`, so that a replica known to have tables costs no query.
     pub(crate) async fn lacks_data<S: DatabaseSession>(
         &self,
-        (primary, primary_server): (&mut S, ServerUuid),
-        (follower, server): (&mut S, ServerUuid),
+        primary: &mut S,
+        primary_server: ServerUuid,
+        follower: &mut S,
+        server: ServerUuid,
     ) -> Result<bool, DatabaseError> {
         if self.has_tables(follower, server).await? || !self.has_tables(primary, primary_server).await? {
             return Ok(false);

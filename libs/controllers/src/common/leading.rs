@@ -63,10 +63,12 @@ struct Leader<S, C, T> {
 /// Leads whenever the Lease allows it, until `stop` completes and the Lease is released. `changes` yields hints that
 /// the Lease has changed.
 pub async fn lead<S: LeaderStore, C: Clock, T: Terms>(
-    (store, clock): (S, C),
+    store: S,
+    clock: C,
     candidate: Candidate,
     terms: T,
-    (changes, stop): (impl Stream<Item = ()> + Send, impl Future<Output = ()> + Send),
+    changes: impl Stream<Item = ()> + Send,
+    stop: impl Future<Output = ()> + Send,
 ) {
     let mut leader = Leader {
         store,

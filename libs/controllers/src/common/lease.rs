@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use bloodraven_failover::lease::{OPEN_WITHIN, change};
-use bloodraven_ports::{Clock, Database, DatabaseSession, GroupStore, LeaseError, ServerAddress, Sidecars};
+use bloodraven_ports::{
+    Clock, Database, DatabaseError, DatabaseSession, GroupStore, LeaseError, ServerAddress, Sidecars,
+};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, HolderIdentity, LeaseDuration, LeaseEpoch, LeaseState, WriteLease};
 
@@ -25,6 +27,20 @@ pub(crate) async fn known<S: GroupStore>(store: &S, group: &Group) -> Result<Opt
     }
 }
 
+/// Why a server must not be made writable now.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum GrantError {
+    #[error(transparent)]
+    Lease(#[from] LeaseError),
+    #[error("{holder} has taken the write lease back")]
+    TakenBack { holder: HolderIdentity },
+    /// Every attempt conflicted with another write.
+    #[error("cannot grant the write lease to {to}")]
+    Conflicts { to: HolderIdentity },
+    #[error("the write lease was granted too long ago to make the server writable safely")]
+    WindowExpired,
+}
+
 /// The period after a grant in which the server may be made writable.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpeningWindow {
@@ -36,9 +52,9 @@ impl OpeningWindow {
     pub(crate) const UNLIMITED: Self = Self { ends: None };
 
     /// Must be called right before the statement that makes the server writable.
-    pub(crate) fn check(self, clock: &impl Clock) -> Result<(), String> {
+    pub(crate) fn check(self, clock: &impl Clock) -> Result<(), GrantError> {
         if self.ends.is_some_and(|ends| clock.monotonic() >= ends) {
-            return Err("the write lease was granted too long ago to make the server writable safely".to_owned());
+            return Err(GrantError::WindowExpired);
         }
         Ok(())
     }
@@ -81,36 +97,39 @@ pub(crate) async fn grant<S: GroupStore, C: Clock>(
 /// # Errors
 /// The reason why the server must not be made writable now.
 pub(crate) async fn give<S: GroupStore, C: Clock>(
-    (store, clock): (&S, &C),
+    store: &S,
+    clock: &C,
     group: &Group,
     known: Result<Option<WriteLease>, LeaseError>,
     to: &HolderIdentity,
-) -> Result<OpeningWindow, String> {
+) -> Result<OpeningWindow, GrantError> {
     if !group.spec.write_lease.enabled {
         return Ok(OpeningWindow::UNLIMITED);
     }
-    let mut known = known.map_err(|error| error.to_string())?;
+    let mut known = known?;
     for _ in 0..MAX_GRANT_ATTEMPTS {
         match grant(store, clock, group, known.as_ref(), to).await {
             Ok(window) => return Ok(window),
             Err(LeaseError::Conflict { .. }) => {
                 let was_free = known.is_some_and(|lease| lease.state == LeaseState::Released);
-                known = store.read_lease(&group.key).await.map_err(|error| error.to_string())?;
+                known = store.read_lease(&group.key).await?;
                 // A server that an administrator makes writable takes the lease back, so its fence is no longer in
                 // effect.
                 let taken = known
                     .as_ref()
                     .filter(|lease| was_free && lease.state == LeaseState::Held);
                 if let Some(lease) = taken.filter(|lease| lease.holder != *to) {
-                    return Err(format!("{} has taken the write lease back", lease.holder));
+                    return Err(GrantError::TakenBack {
+                        holder: lease.holder.clone(),
+                    });
                 }
             }
             Err(error @ (LeaseError::Refused { .. } | LeaseError::NoAnswer { .. } | LeaseError::Malformed { .. })) => {
-                return Err(error.to_string());
+                return Err(error.into());
             }
         }
     }
-    Err(format!("cannot grant the write lease to {to}"))
+    Err(GrantError::Conflicts { to: to.clone() })
 }
 
 /// A message if the API server is too slow to fence the source: there are about ten writes between the fence and the
@@ -168,14 +187,10 @@ pub async fn unguarded<D: Database, S: GroupStore, C: Clock>(
 async fn guard<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     site: &SiteSpec,
-) -> Result<Option<&'static str>, String> {
+) -> Result<Option<&'static str>, DatabaseError> {
     let address = ServerAddress::administrative(site);
-    let mut session = ctx
-        .sessions
-        .checked(&address)
-        .await
-        .map_err(|error| error.to_string())?;
-    let observed = session.guard().await.map_err(|error| error.to_string())?;
+    let mut session = ctx.sessions.checked(&address).await?;
+    let observed = session.guard().await?;
     ctx.sessions.put(session);
     Ok(observed.problem())
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::checks::judge::{Answer, Answers};
+use bloodraven_failover::checks::judge::{Answer, Answers, ProbeError};
 use bloodraven_failover::health::detection::Look;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation};
 use bloodraven_types::group::SiteSpec;
@@ -80,8 +80,11 @@ async fn one_within<D: Database, S: GroupStore, C: Clock>(
     limit: Duration,
 ) -> Answer {
     match observe_within(ctx, site, limit).await {
-        Some(answer) => answer.map_err(|error| error.to_string()),
-        None => Err(format!("{} did not respond within {limit:?}", site.name)),
+        Some(answer) => answer.map_err(|error| ProbeError::Failed(error.to_string())),
+        None => Err(ProbeError::TimedOut {
+            site: site.name.clone(),
+            limit,
+        }),
     }
 }
 

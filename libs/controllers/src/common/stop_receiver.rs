@@ -14,8 +14,10 @@ pub(crate) const OPTIONAL_PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 /// the receiver is stopped.
 pub(crate) async fn stop_one<D: Database, S: GroupStore, C: Clock, F>(
     ctx: &StepContext<D, S, C>,
-    (about, cancel): (&RunRef, &CancelFlag),
-    (site, limit): (&SiteName, Duration),
+    about: &RunRef,
+    cancel: &CancelFlag,
+    site: &SiteName,
+    limit: Duration,
     stop: impl FnOnce(D::Session) -> F,
 ) -> bool
 where

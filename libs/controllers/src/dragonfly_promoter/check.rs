@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_failover::cache_topology::{Pairing, pairing};
+use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, Database, GroupStore};
 use bloodraven_types::Group;
@@ -65,8 +66,8 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Check<
     /// Waits until the target reaches the offset that the source had at the first poll. Fails if a command fails.
     async fn watch(&self) -> Result<Option<CacheObstacle>, CacheError> {
         let (ctx, group) = (self.ctx, self.group);
-        let sites = (&self.inquiry.source, &self.inquiry.target);
-        let addresses: Vec<_> = [sites.0, sites.1]
+        let sites = SitePair::new(&self.inquiry.source, &self.inquiry.target);
+        let addresses: Vec<_> = [sites.source, sites.target]
             .into_iter()
             .filter_map(|site| CacheAddress::of(group, site))
             .collect();

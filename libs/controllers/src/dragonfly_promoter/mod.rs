@@ -148,7 +148,7 @@ impl MysqlWatch {
                 }
                 Err(error) => {
                     if loss.silent(began, now) {
-                        return Some(failed(lost, error));
+                        return Some(failed(lost, error.to_string()));
                     }
                 }
             }
@@ -169,7 +169,7 @@ async fn observe<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: C
 ) -> judge::Answer {
     match group.site(site) {
         Some(spec) => probe::one(&ctx.ctx, spec).await,
-        None => Err(format!("site \"{site}\" is not in spec.sites")),
+        None => Err(judge::ProbeError::UnknownSite(site.clone())),
     }
 }
 

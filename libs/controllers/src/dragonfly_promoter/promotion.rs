@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use bloodraven_failover::cache_topology::{CacheAction, CachePromotionCause, record_candidate, record_master};
 use bloodraven_failover::deadlines;
-use bloodraven_ports::{Cache, CacheAddress, CachePublication, CacheTakeover, Clock, Database, GroupStore, StoreError};
+use bloodraven_ports::{
+    Cache, CacheAddress, CacheError, CachePublication, CacheTakeover, Clock, Database, GroupStore, StoreError,
+    TakeoverError,
+};
 use bloodraven_types::cache::{CachePhase, CachePromotion, CachePromotionResult, DragonflyStatus};
 use bloodraven_types::{EventReason, Group, SiteName, StepState};
 
@@ -22,6 +25,21 @@ struct Promoted {
     message: String,
     /// The new master's replication ID.
     replication_id: Option<String>,
+}
+
+/// Why a promotion failed.
+#[derive(Debug, thiserror::Error)]
+enum PromotionError {
+    #[error("the source or target site no longer has a cache")]
+    PairWithoutCache,
+    #[error("\"{target}\" no longer has a cache")]
+    TargetWithoutCache { target: SiteName },
+    #[error(transparent)]
+    Takeover(#[from] TakeoverError),
+    #[error("the cache at \"{target}\" did not become a master after REPLICAOF NO ONE: it is still a replica")]
+    StillReplica { target: SiteName },
+    #[error("the cache at \"{target}\" did not become a master after REPLICAOF NO ONE: {error}")]
+    Unconfirmed { target: SiteName, error: CacheError },
 }
 
 /// Records the intent, promotes the cache and records the result. Returns the final status, or `None` if it was not
@@ -78,7 +96,11 @@ pub(super) async fn promote<K: Cache, L: CachePublication, D: Database, S: Group
                 promoted.message,
             )
         }
-        Err(why) => (CachePromotionResult::Failed, EventReason::DragonflyPromotionFailed, why),
+        Err(why) => (
+            CachePromotionResult::Failed,
+            EventReason::DragonflyPromotionFailed,
+            why.to_string(),
+        ),
     };
     conclude(&mut status, result, &message);
     store.emit(group, event, &message).await;
@@ -125,9 +147,9 @@ async fn take_over<K: Cache, L: CachePublication, D: Database, S: GroupStore, C:
     source: &SiteName,
     target: &SiteName,
     timeout_seconds: u64,
-) -> Result<Promoted, String> {
+) -> Result<Promoted, PromotionError> {
     let (Some(from), Some(to)) = (CacheAddress::of(group, source), CacheAddress::of(group, target)) else {
-        return Err("the source or target site no longer has a cache".to_owned());
+        return Err(PromotionError::PairWithoutCache);
     };
     let request = CacheTakeover {
         source: from.clone(),
@@ -136,7 +158,7 @@ async fn take_over<K: Cache, L: CachePublication, D: Database, S: GroupStore, C:
         reply_grace: deadlines::CACHE_REPLY,
     };
     cut_stalled_clients(&ctx.cache, &from).await;
-    let taken = ctx.cache.take_over(&request).await.map_err(|error| error.to_string())?;
+    let taken = ctx.cache.take_over(&request).await?;
     Ok(Promoted {
         result: CachePromotionResult::Success,
         message: format!("the cache at \"{target}\" took over from \"{source}\""),
@@ -150,12 +172,10 @@ async fn lead<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Cloc
     group: &Group,
     target: &SiteName,
     cause: CachePromotionCause,
-) -> Result<Promoted, String> {
-    let address = CacheAddress::of(group, target).ok_or_else(|| format!("\"{target}\" no longer has a cache"))?;
-    let mut last = match ctx.cache.lead(&address).await {
-        Ok(()) => "it is still a replica".to_owned(),
-        Err(error) => error.to_string(),
-    };
+) -> Result<Promoted, PromotionError> {
+    let address =
+        CacheAddress::of(group, target).ok_or_else(|| PromotionError::TargetWithoutCache { target: target.clone() })?;
+    let mut last = ctx.cache.lead(&address).await.err();
     let until = ctx.ctx.clock.monotonic() + PROMOTION_TIMEOUT;
     while ctx.ctx.clock.monotonic() < until {
         match ctx.cache.observe(&address).await {
@@ -170,11 +190,13 @@ async fn lead<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Cloc
                 });
             }
             Ok(_) => {}
-            Err(error) => last = error.to_string(),
+            Err(error) => last = Some(error),
         }
         ctx.ctx.clock.sleep(POLL_INTERVAL).await;
     }
-    Err(format!(
-        "the cache at \"{target}\" did not become a master after REPLICAOF NO ONE: {last}"
-    ))
+    let target = target.clone();
+    Err(match last {
+        Some(error) => PromotionError::Unconfirmed { target, error },
+        None => PromotionError::StillReplica { target },
+    })
 }

@@ -88,7 +88,7 @@ pub async fn drain<D: Database, S: GroupStore, C: Clock>(
     let start = ctx.clock.monotonic();
     loop {
         let began = ctx.clock.monotonic();
-        let left = match run_pass(ctx, (early.take(), &address), given, &mut progress).await {
+        let left = match run_pass(ctx, early.take(), &address, given, &mut progress).await {
             Ok(Pass::Done { protected }) => return Ok(done(progress.killed, protected)),
             Ok(Pass::Left { count, example }) => {
                 loss.answered();
@@ -100,7 +100,7 @@ pub async fn drain<D: Database, S: GroupStore, C: Clock>(
                     return Ok(failed(Reason::SourceLost, error.to_string()));
                 }
                 tracing::warn!(group = %given.about.group, run = %given.about.run_id, site = %given.command.source, %error, "planned failover: draining the source failed");
-                Err(error.to_string())
+                Err(error)
             }
         };
         // Wait for an unresponsive source past the deadline, until it responds or its loss window expires. The next
@@ -120,14 +120,14 @@ pub async fn drain<D: Database, S: GroupStore, C: Clock>(
 
 /// The fact for a drain that timed out: the number of remaining sessions, or the error of the last pass. Logs one of
 /// the remaining sessions.
-fn timed_out(given: &GivenCommand<DrainSource>, left: Result<(u32, NamedSession), String>, killed: u32) -> Fact {
+fn timed_out(given: &GivenCommand<DrainSource>, left: Result<(u32, NamedSession), DatabaseError>, killed: u32) -> Fact {
     match left {
         Ok((left, example)) => {
             let session = example.to_string();
             tracing::warn!(group = %given.about.group, run = %given.about.run_id, site = %given.command.source, left, killed, session, "planned failover: clients come back to the source as fast as their sessions are ended, or these do not end; they cannot write");
             drained(Some(left), killed, None)
         }
-        Err(error) => drained(None, killed, Some(error)),
+        Err(error) => drained(None, killed, Some(error.to_string())),
     }
 }
 
@@ -182,7 +182,8 @@ async fn take_snapshot<S: DatabaseSession>(mut session: S) -> Result<SourceSnaps
 /// Kills the sessions listed in the `early` snapshot, or in a new snapshot if there is none.
 async fn run_pass<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    (early, address): (Option<SourceSnapshot<D::Session>>, &ServerAddress),
+    early: Option<SourceSnapshot<D::Session>>,
+    address: &ServerAddress,
     given: &GivenCommand<DrainSource>,
     progress: &mut Progress,
 ) -> Result<Pass, DatabaseError> {

@@ -67,7 +67,7 @@ async fn attempt<D: Database, S: GroupStore, C: Clock>(
     let command = &given.command;
     let taken = ctx.authority(&command.source, &given.about, command.deadline, cancel);
     let Authority { mut session, group } = taken.await?;
-    let outcome = unfence_source(ctx, (given, cancel), &group, &mut session, sent).await;
+    let outcome = unfence_source(ctx, given, cancel, &group, &mut session, sent).await;
     ctx.release_role_lock_after(session, outcome).await
 }
 
@@ -75,7 +75,8 @@ async fn attempt<D: Database, S: GroupStore, C: Clock>(
 /// writable source is its own result.
 async fn unfence_source<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    (given, cancel): (&GivenCommand<UnfenceSource>, &CancelFlag),
+    given: &GivenCommand<UnfenceSource>,
+    cancel: &CancelFlag,
     group: &Group,
     session: &mut D::Session,
     sent: &mut bool,
@@ -96,8 +97,8 @@ async fn unfence_source<D: Database, S: GroupStore, C: Clock>(
     let group = ctx.claimed(&given.about, command.deadline, cancel).await?;
     // The source released the lease when it was fenced, and the target may hold it by now.
     let holder = HolderIdentity::new(command.source.clone(), source.server_uuid);
-    let lease_given = lease::give((&ctx.store, &ctx.clock), &group, lease, &holder).await;
-    let window = lease_given.map_err(StepError::NotYet)?;
+    let lease_given = lease::give(&ctx.store, &ctx.clock, &group, lease, &holder).await;
+    let window = lease_given?;
     let answers = match probe::refresh_if_stale(ctx, &group, &except, began).await {
         Some(answers) => match judge_source(&group, given, &source, &answers)? {
             Some(fact) => return Ok(with_source_state(fact, &source, *sent)),
@@ -105,9 +106,9 @@ async fn unfence_source<D: Database, S: GroupStore, C: Clock>(
         },
         None => answers,
     };
-    window.check(&ctx.clock).map_err(StepError::NotYet)?;
+    window.check(&ctx.clock)?;
     *sent = true;
-    make_writable(given, (session, &group.spec), &answers).await
+    make_writable(given, session, &group.spec, &answers).await
 }
 
 /// Adds the source's `server_uuid` to the fact, and clears `already_writable` if this process sent the unfence.
@@ -123,7 +124,8 @@ fn with_source_state(mut fact: Fact, source: &ServerObservation, sent: bool) -> 
 
 async fn make_writable<S: DatabaseSession>(
     given: &GivenCommand<UnfenceSource>,
-    (session, spec): (&mut S, &GroupSpec),
+    session: &mut S,
+    spec: &GroupSpec,
     answers: &Answers,
 ) -> Result<Fact, StepError> {
     let command = &given.command;

@@ -227,7 +227,8 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         let Some(site) = self.group.as_ref().and_then(|group| group.site(from)) else {
             return Ok(None);
         };
-        let seen = probe::one(self.ctx, site).await.map_err(StepError::NotYet)?;
+        let seen = probe::one(self.ctx, site).await;
+        let seen = seen.map_err(|error| StepError::NotYet(error.to_string()))?;
         self.is_supplier_ready = applied_all(&seen)
             || seen
                 .gtid_executed

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::checks::judge::{self, Answers, Bound, GateRefusal, TargetState};
 use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_gtid::GtidSet;
@@ -219,7 +220,8 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
             fenced: &self.fenced.clone(),
             ..self.bound()
         };
-        let gate = |answers: &Answers| judge::gate(&group, (&command.source, &command.target), bound, target, answers);
+        let sites = SitePair::new(&command.source, &command.target);
+        let gate = |answers: &Answers| judge::gate(&group, sites, bound, target, answers);
         let peers = match gate(&answers) {
             Ok(peers) => peers,
             Err(refusal) => return self.handle_gate_refusal(refusal),
@@ -228,15 +230,14 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         self.peer_silent_since = None;
         if self.reached != PromotionReach::Writable || !target.serves_writes() {
             let holder = HolderIdentity::new(command.target.clone(), target.server_uuid);
-            let ports = (&self.ctx.store, &self.ctx.clock);
-            let lease_given = lease::give(ports, &group, lease, &holder).await;
-            let window = lease_given.map_err(StepError::NotYet)?;
+            let lease_given = lease::give(&self.ctx.store, &self.ctx.clock, &group, lease, &holder).await;
+            let window = lease_given?;
             if let Some(answers) = probe::refresh_if_stale(self.ctx, &group, &except, began).await
                 && let Err(refusal) = gate(&answers)
             {
                 return self.handle_gate_refusal(refusal);
             }
-            window.check(&self.ctx.clock).map_err(StepError::NotYet)?;
+            window.check(&self.ctx.clock)?;
             let before = std::mem::replace(&mut self.reached, PromotionReach::MayBeWritable);
             self.sent = true;
             if let Err(error) = role::open_for_writes(session, &group.spec).await {
@@ -267,7 +268,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         let opened = opened?;
         match judge::target_state(&opened, self.bound()) {
             TargetState::Opened if opened.serves_writes() => {
-                let sites = (&command.source, &command.target);
+                let sites = SitePair::new(&command.source, &command.target);
                 match judge::alone(group, sites, self.bound(), &answers) {
                     Ok(silent) => {
                         let unreachable_peers: BTreeSet<SiteName> =

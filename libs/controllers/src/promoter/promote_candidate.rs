@@ -141,7 +141,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
                 Err(error) => return Err(error.into()),
             }
         }
-        let others = receivers::stop(self.ctx, group, (self.given, self.cancel));
+        let others = receivers::stop(self.ctx, group, self.given, self.cancel);
         if !self.may_be_writable && target.channels.is_empty() {
             others.await;
         } else if !self.may_be_writable {
@@ -218,7 +218,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         if self.cancel.is_set() {
             return Err(Refused::Cancelled.into());
         }
-        window.check(&self.ctx.clock).map_err(StepError::NotYet)?;
+        window.check(&self.ctx.clock)?;
         self.may_be_writable = true;
         if let Err(error) = role::open_for_writes(session, &group.spec).await {
             if !error.may_have_happened() && !error.is_no_answer() {

@@ -29,7 +29,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) async fn stop<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
-    (given, cancel): (&GivenCommand<PromoteCandidate>, &CancelFlag),
+    given: &GivenCommand<PromoteCandidate>,
+    cancel: &CancelFlag,
 ) {
     let source = given.command.source.as_ref().and_then(|name| group.site(name));
     // A primary that is promoted again keeps its replicas.
@@ -40,7 +41,7 @@ pub(super) async fn stop<D: Database, S: GroupStore, C: Clock>(
     let others = group.spec.sites.iter().map(|site| &site.name);
     let others = others.filter(|name| **name != source.name && **name != given.command.target);
     let others = others.filter(|name| !has_errant_transactions(group, name) && !is_paused(group, name));
-    let stop = |session: D::Session| stop_receiver(session, (source, lost));
+    let stop = |session: D::Session| stop_receiver(session, source, lost);
     let stops = others.map(|site| {
         // Stopping a receiver takes five round trips, which is worth waiting for only at a site that responded to the survey.
         let mut candidates = group.status.emergency.iter().flat_map(|run| &run.candidates);
@@ -53,7 +54,7 @@ pub(super) async fn stop<D: Database, S: GroupStore, C: Clock>(
         timeout(
             &ctx.clock,
             limit,
-            stop_one(ctx, (&given.about, cancel), (site, limit), stop),
+            stop_one(ctx, &given.about, cancel, site, limit, stop),
         )
     });
     join_all(stops).await;
@@ -62,7 +63,8 @@ pub(super) async fn stop<D: Database, S: GroupStore, C: Clock>(
 /// Stops the receiver unless the replica has another source, or more than one channel.
 async fn stop_receiver<S: DatabaseSession>(
     mut session: S,
-    (source, lost): (&SiteSpec, Option<ServerUuid>),
+    source: &SiteSpec,
+    lost: Option<ServerUuid>,
 ) -> Result<(S, bool), DatabaseError> {
     let ServerAddress { host, port, .. } = ServerAddress::client(source);
     let seen = session.observe().await?;

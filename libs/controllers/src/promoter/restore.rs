@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use bloodraven_failover::checks::judge::ProbeError;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerObservation};
-use bloodraven_types::Group;
 use bloodraven_types::command::RestoreTarget;
 use bloodraven_types::fact::{Fact, TargetRestored, UnfenceFailed, UnfenceObstacle};
+use bloodraven_types::{Group, ServerUuid, SiteName};
 
 use crate::common::authority::{Authority, StepError};
 use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
@@ -72,7 +73,7 @@ async fn attempt<D: Database, S: GroupStore, C: Clock>(
     let command = &given.command;
     let taken = ctx.authority(&command.target, &given.about, command.deadline, cancel);
     let Authority { mut session, group } = taken.await?;
-    let outcome = restore_under_lock(ctx, (given, cancel), &group, &mut session, read_only).await;
+    let outcome = restore_under_lock(ctx, given, cancel, &group, &mut session, read_only).await;
     ctx.release_role_lock_after(session, outcome).await
 }
 
@@ -82,7 +83,8 @@ fn log_refence_failure(given: &GivenCommand<RestoreTarget>, error: &str) {
 
 async fn restore_under_lock<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    (given, cancel): (&GivenCommand<RestoreTarget>, &CancelFlag),
+    given: &GivenCommand<RestoreTarget>,
+    cancel: &CancelFlag,
     group: &Group,
     session: &mut D::Session,
     read_only: &mut bool,
@@ -110,8 +112,8 @@ async fn restore_under_lock<D: Database, S: GroupStore, C: Clock>(
         return Ok(restored());
     }
     if target.channels.is_empty() {
-        if let Err(detail) = verify_source(ctx, given, group).await {
-            return Ok(not_restored(true, detail));
+        if let Err(error) = verify_source(ctx, given, group).await {
+            return Ok(not_restored(true, error.to_string()));
         }
         // The source may have responded slowly, so read the claim again before changing the target (PF-CLM-04).
         ctx.claimed(&given.about, command.deadline, cancel).await?;
@@ -156,23 +158,31 @@ fn judge_target(given: &GivenCommand<RestoreTarget>, target: &ServerObservation)
     None
 }
 
+/// Why the target must not be pointed at the source.
+#[derive(Debug, thiserror::Error)]
+enum SourceError {
+    #[error("site \"{0}\" is not in spec.sites")]
+    UnknownSite(SiteName),
+    #[error("the source's server_uuid changed to {0}; the target needs a reclone")]
+    Replaced(ServerUuid),
+    #[error("cannot verify the source: {0}")]
+    Unreadable(ProbeError),
+}
+
 /// Verifies the source's identity before the target's channel is pointed at it (PF-RBK-07).
 async fn verify_source<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     given: &GivenCommand<RestoreTarget>,
     group: &Group,
-) -> Result<(), String> {
+) -> Result<(), SourceError> {
     let command = &given.command;
     let Some(source) = group.site(&command.source) else {
-        return Err(format!("site \"{}\" is not in spec.sites", command.source));
+        return Err(SourceError::UnknownSite(command.source.clone()));
     };
     match probe::one(ctx, source).await {
         Ok(answer) if answer.server_uuid == command.source_server_uuid => Ok(()),
-        Ok(answer) => Err(format!(
-            "the source's server_uuid changed to {}; the target needs a reclone",
-            answer.server_uuid
-        )),
-        Err(error) => Err(format!("cannot verify the source: {error}")),
+        Ok(answer) => Err(SourceError::Replaced(answer.server_uuid)),
+        Err(error) => Err(SourceError::Unreadable(error)),
     }
 }
 

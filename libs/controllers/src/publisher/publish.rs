@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::status::roles::{self, PublishedRole};
 use bloodraven_ports::{
-    Clock, GroupStore, NodeTaints, PodLabels, PodRole, Publication, PublicationError, StoreError, TaintOutcome,
+    Clock, GroupStore, NodeTaints, PodLabels, PodRole, Publication, PublicationError, StaleDecision, StoreError,
+    TaintOutcome,
 };
 use bloodraven_types::command::PublishAuthority;
 use bloodraven_types::fact::Published;
@@ -36,14 +37,12 @@ pub async fn publish<S: GroupStore, P: Publication, C: Clock>(
     let recheck = || {
         let read = store.get(&given.about.group);
         async move {
-            let now = read.await.map_err(|error| error.to_string())?;
+            let now = read.await?;
             let published = roles::published_primary(&now) == Some(target);
             match claim::check_live(&now, &given.about, None, clock.now()) {
                 Ok(()) if published => Ok(()),
-                Ok(()) => Err(format!(
-                    "the group's status no longer shows {target} as the writable primary"
-                )),
-                Err(moved_on) => Err(moved_on.to_string()),
+                Ok(()) => Err(StaleDecision::TargetNotPrimary(target.clone())),
+                Err(moved_on) => Err(StaleDecision::RunNotLive(moved_on.into())),
             }
         }
         .boxed()
@@ -85,13 +84,11 @@ pub async fn follow_record<S: GroupStore, P: Publication>(
     let recheck = || {
         let read = store.get(&group.key);
         async move {
-            let now = read.await.map_err(|error| error.to_string())?;
+            let now = read.await?;
             if now.uid == group.uid && record_target(&now) == Some(primary) {
                 return Ok(());
             }
-            Err(format!(
-                "the group has changed, and {primary} may no longer be its primary"
-            ))
+            Err(StaleDecision::GroupChanged(primary.clone()))
         }
         .boxed()
     };

@@ -70,7 +70,8 @@ pub struct SidecarLoop<W, C> {
 impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
     /// Creates a site's sidecar loop from the state that an earlier process left on disk.
     pub fn new(
-        (runner, clock): (W, C),
+        runner: W,
+        clock: C,
         site: SiteName,
         left: PersistedState,
         report: Reporter,
@@ -159,7 +160,8 @@ impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
 /// Polls the group object and yields the site's settings whenever they change. The last settings stay in effect while
 /// the API server is unreachable.
 pub fn specs<S: GroupStore, C: Clock>(
-    (store, clock): (S, C),
+    store: S,
+    clock: C,
     group: GroupKey,
     site: SiteName,
     can_kill: bool,
@@ -249,7 +251,8 @@ mod tests {
         let recorder = Recorder::default();
         let report: Reporter = Arc::new(|_| {});
         let looping = SidecarLoop::new(
-            (recorder.clone(), FrozenClock),
+            recorder.clone(),
+            FrozenClock,
             "pdx".into(),
             PersistedState::default(),
             report,

@@ -1,10 +1,11 @@
 //! Runs the state machine's requests against the API server, the peers and MySQL, and turns each result into an event.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::lease::sidecar::{Event, GuardProbe, ServerProbe, ServerProbeError, Work};
+use bloodraven_failover::lease::sidecar::{DryRunError, Event, GuardProbe, ServerProbe, ServerProbeError, Work};
 use bloodraven_failover::lease::{Input, PeerAnswer, PromiseRecord};
 use bloodraven_ports::{Clock, LeaseError, LeaseStore, LocalDatabase, LocalError, Sidecars};
 use bloodraven_types::group::SiteSpec;
@@ -22,16 +23,16 @@ use crate::common::time::timeout;
 /// the call returns.
 pub trait Disk: Clone + Send + Sync + 'static {
     /// Persists promises and consents. Stored values never decrease, whatever the order of the writers.
-    fn keep(&self, record: PromiseRecord) -> impl Future<Output = Result<(), String>> + Send;
+    fn keep(&self, record: PromiseRecord) -> impl Future<Output = io::Result<()>> + Send;
 
     /// Records whether application connections are blocked.
-    fn note_closed(&self, closed: bool) -> impl Future<Output = Result<(), String>> + Send;
+    fn note_closed(&self, closed: bool) -> impl Future<Output = io::Result<()>> + Send;
 
     /// Records that semi-sync must be enabled again when application connections are unblocked.
-    fn note_semi_sync(&self) -> impl Future<Output = Result<(), String>> + Send;
+    fn note_semi_sync(&self) -> impl Future<Output = io::Result<()>> + Send;
 
     /// Writes and removes a test file. A site whose sidecar cannot persist promises cannot be promoted.
-    fn test(&self) -> impl Future<Output = Result<(), String>> + Send;
+    fn test(&self) -> impl Future<Output = io::Result<()>> + Send;
 
     /// Whether [`note_semi_sync`](Self::note_semi_sync) has recorded that semi-sync must be enabled again.
     fn semi_sync_was_on(&self) -> bool;
@@ -166,10 +167,10 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
                 this.leases.rehearse_lease(&this.group, over.as_ref(), &content)
             );
             let outcome = match (kept, written) {
-                (Err(error), _) => Err(format!("cannot persist promises: {error}")),
+                (Err(error), _) => Err(DryRunError::Disk(error.to_string())),
                 // A conflict only means that another writer came first: the lease is still writable.
                 (Ok(()), Ok(()) | Err(LeaseError::Conflict { .. })) => Ok(()),
-                (Ok(()), Err(error)) => Err(format!("the lease cannot be written: {error}")),
+                (Ok(()), Err(error)) => Err(DryRunError::Lease(error.to_string())),
             };
             match &outcome {
                 Ok(()) => this.error_log.works(NOT_PROMOTABLE),
@@ -308,7 +309,7 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
             match file.note_closed(false).await {
                 Ok(()) => Some(Event::NotedOpen),
                 Err(error) => {
-                    tracing::warn!(error, "could not record that application connections are unblocked");
+                    tracing::warn!(%error, "could not record that application connections are unblocked");
                     None
                 }
             }
@@ -322,7 +323,7 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
         async move {
             let kept = file.keep(record).await;
             if let Err(error) = &kept {
-                tracing::warn!(error, "cannot persist promises");
+                tracing::warn!(%error, "cannot persist promises");
             }
             if let Some((reply, answer)) = answer {
                 let result = kept.map_or_else(
@@ -420,9 +421,9 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> WorkRunner
 /// A reply and the channel to send it on.
 pub type Answering = (SidecarAnswer, oneshot::Sender<SidecarAnswer>);
 
-fn warn_if_not_recorded(noted: Result<(), String>) {
+fn warn_if_not_recorded(noted: io::Result<()>) {
     if let Err(error) = noted {
-        tracing::warn!(error, "could not record that application connections are blocked");
+        tracing::warn!(%error, "could not record that application connections are blocked");
     }
 }
 

@@ -29,7 +29,7 @@ impl<S: GroupStore, B: Bus, C: Clock> EmergencyWriter<S, B, C> {
     /// Creates a writer that has not read the group yet.
     pub fn new(store: S, bus: B, clock: C, key: GroupKey, listener: Listener) -> Self {
         Self {
-            record: Record::new(Kind::Emergency, (store, bus, clock), key, listener),
+            record: Record::new(Kind::Emergency, store, bus, clock, key, listener),
         }
     }
 

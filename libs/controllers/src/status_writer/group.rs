@@ -76,7 +76,7 @@ pub struct GroupRecords<S: GroupStore, B: Bus, C: Clock> {
 
 impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
     /// Creates the writers for a group that has not been read yet. `listener` receives each effect after its commit.
-    pub fn new((store, bus, clock): (S, B, C), key: GroupKey, listener: Listener) -> Self {
+    pub fn new(store: S, bus: B, clock: C, key: GroupKey, listener: Listener) -> Self {
         let emergencies = EmergencyWriter::new(
             store.clone(),
             bus.clone(),
@@ -167,7 +167,7 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
             RecordInput::Fact { about, fact, receipt } => {
                 let name = fact.name();
                 let handled = self.fact(&about, *fact).await;
-                acknowledge(receipt, (name, handled), count)
+                acknowledge(receipt, name, handled, count)
             }
             RecordInput::Changed(group) => {
                 self.planned.changed(&group);
@@ -253,7 +253,7 @@ fn pause<C: Clock>(clock: C, duration: Duration) -> BoxFuture<'static, ()> {
 }
 
 /// Acknowledges or postpones a fact, and returns whether the group was deleted.
-fn acknowledge<R: LaterReceipt>(receipt: R, (name, handled): (&'static str, Handled), count: FactCounter<'_>) -> bool {
+fn acknowledge<R: LaterReceipt>(receipt: R, name: &'static str, handled: Handled, count: FactCounter<'_>) -> bool {
     match handled {
         Handled::Done => {
             count(name, FactResult::Handled);

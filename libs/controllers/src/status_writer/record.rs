@@ -48,7 +48,7 @@ pub(super) struct Record<S: GroupStore, B: Bus, C: Clock> {
 }
 
 impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
-    pub(super) fn new(kind: Kind, (store, bus, clock): (S, B, C), key: GroupKey, listener: Listener) -> Self {
+    pub(super) fn new(kind: Kind, store: S, bus: B, clock: C, key: GroupKey, listener: Listener) -> Self {
         Self {
             kind,
             store,
@@ -141,10 +141,17 @@ impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
     }
 
     pub(super) async fn emit_effects(&self, group: &Group, effects: &[Effect]) {
+        let outcome = effects.iter().find_map(|effect| {
+            if let Effect::Ended { outcome, .. } = effect {
+                Some(*outcome)
+            } else {
+                None
+            }
+        });
         for effect in effects {
             (self.listener)(group, effect);
             if let Effect::Event { reason, message } = effect {
-                self.store.emit(group, *reason, message).await;
+                self.store.emit_with_outcome(group, *reason, message, outcome).await;
             }
         }
     }

@@ -64,7 +64,7 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
     /// Creates a writer that has not read the group yet.
     pub fn new(store: S, bus: B, clock: C, key: GroupKey, listener: Listener) -> Self {
         Self {
-            record: Record::new(Kind::Planned, (store, bus, clock), key, listener),
+            record: Record::new(Kind::Planned, store, bus, clock, key, listener),
             own: VecDeque::new(),
             holds: HoldWatch::default(),
             claim: ClaimWatch::default(),

@@ -24,12 +24,13 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) async fn stop<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
-    (about, cancel): (&RunRef, &CancelFlag),
+    about: &RunRef,
+    cancel: &CancelFlag,
     former: &HolderIdentity,
 ) -> Option<AckersStopped> {
     let quorum = durability::revocable(group, &former.site, former.server_uuid)?;
     let stops = quorum.ackers.iter().map(|site| async move {
-        let stop = stop_one(ctx, (about, cancel), (site, STOP_TIMEOUT), stop_acknowledging);
+        let stop = stop_one(ctx, about, cancel, site, STOP_TIMEOUT, stop_acknowledging);
         timeout(&ctx.clock, STOP_TIMEOUT, stop).await?.then(|| site.clone())
     });
     let stopped: Vec<SiteName> = futures::future::join_all(stops).await.into_iter().flatten().collect();

@@ -34,8 +34,10 @@ impl From<Waiting> for NotGranted {
 
 /// Has the promoter check and repair the cache. Returns the reason if the run must proceed without moving the cache.
 pub(super) async fn admit<D: Database, S: GroupStore, C: Clock, B: Bus>(
-    (ctx, bus): (&StepContext<D, S, C>, &B),
-    (given, group): (&GivenCommand<ProbeGrant>, &Group),
+    ctx: &StepContext<D, S, C>,
+    bus: &B,
+    given: &GivenCommand<ProbeGrant>,
+    group: &Group,
     source: &SiteName,
 ) -> Result<Option<String>, NotGranted> {
     let Some(settings) = group.run().and_then(|run| run.settings.dragonfly.as_ref()) else {
@@ -68,11 +70,7 @@ pub(super) async fn admit<D: Database, S: GroupStore, C: Clock, B: Bus>(
 }
 
 /// The dry run's finding about the cache, if any.
-pub(super) async fn finding<B: Bus>(
-    bus: &B,
-    group: &Group,
-    (source, target): (&SiteName, &SiteName),
-) -> Option<Finding> {
+pub(super) async fn finding<B: Bus>(bus: &B, group: &Group, source: &SiteName, target: &SiteName) -> Option<Finding> {
     let settings = &group
         .spec
         .dragonfly

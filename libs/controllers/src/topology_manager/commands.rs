@@ -35,11 +35,7 @@ pub struct TopologyManager<D: Database, S: GroupStore, C: Clock, B, K> {
 impl<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars> TopologyManager<D, S, C, B, K> {
     /// Creates the command handler. A reported primary loss is verified against `latest_probes`, this process's own
     /// view of the primaries.
-    pub fn new(
-        ctx: StepContext<D, S, C>,
-        (bus, sidecars): (B, K),
-        (steps, latest_probes): (Steps, LatestProbes),
-    ) -> Self {
+    pub fn new(ctx: StepContext<D, S, C>, bus: B, sidecars: K, steps: Steps, latest_probes: LatestProbes) -> Self {
         Self {
             ctx,
             bus,
@@ -54,7 +50,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars> TopologyManager<
     async fn probe(&self, given: GivenCommand<ProbeGrant>, cancel: &CancelFlag) -> Result<Fact, Refused> {
         let mut reported = None;
         loop {
-            let fact = grant::probe_grant(&self.ctx, (&self.bus, &self.sidecars), &given, cancel).await?;
+            let fact = grant::probe_grant(&self.ctx, &self.bus, &self.sidecars, &given, cancel).await?;
             let Some(waiting) = wait_for_steps(&self.ctx.clock, &self.steps, &given.about.group).await else {
                 return Ok(fact);
             };
@@ -93,8 +89,8 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars> Work for Topolog
         if let Command::ProbeGrant(command) = command {
             self.probe(given.with(command), &cancel).await
         } else if let Command::EndLease(command) = command {
-            let (ports, given) = ((&self.bus, &self.sidecars), given.with(command));
-            end_lease(&self.ctx, ports, &self.waits, &given, &cancel).await
+            let given = given.with(command);
+            end_lease(&self.ctx, &self.bus, &self.sidecars, &self.waits, &given, &cancel).await
         } else if let Command::SurveyCandidates(command) = command {
             survey(&self.ctx, &self.sidecars, &given.with(command), &cancel).await
         } else {

@@ -47,7 +47,7 @@ pub async fn converge<D: Database, S: GroupStore, C: Clock>(
     replica: &SiteSpec,
 ) -> Option<Converged> {
     let is_free = |group: &Group| claim::holder(group) == Claim::Free && is_present_primary(group, &primary.name);
-    match try_converge(ctx, key, (primary, replica), &is_free).await {
+    match try_converge(ctx, key, primary, replica, &is_free).await {
         Ok(converged) => converged,
         Err(error) => {
             let reason = if error.is_no_answer() {
@@ -95,7 +95,7 @@ pub async fn repoint_replicas<D: Database, S: GroupStore, C: Clock>(ctx: &StepCo
     let others = others.filter(|other| is_emergency || durability::is_acker(&group.spec, other));
     let others = others.filter(|other| reclone::standing(&group, &other.name).is_none());
     let brought = others.map(|replica| async {
-        match try_converge(ctx, &about.group, (site, replica), &may_follow).await {
+        match try_converge(ctx, &about.group, site, replica, &may_follow).await {
             Ok(_) => {}
             Err(error) => {
                 tracing::debug!(site = %replica.name, %error, "could not repoint a replica to the new primary yet")
@@ -129,7 +129,8 @@ struct Repoint {
 async fn try_converge<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
-    (primary, replica): (&SiteSpec, &SiteSpec),
+    primary: &SiteSpec,
+    replica: &SiteSpec,
     may_act: &(impl Fn(&Group) -> bool + Sync),
 ) -> Result<Option<Converged>, DatabaseError> {
     let mut session = ctx.sessions.checked(&ServerAddress::administrative(replica)).await?;

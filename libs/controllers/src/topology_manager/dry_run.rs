@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::checks::judge::{self, Answers, Grant};
 use bloodraven_failover::checks::preflight as judgement;
 use bloodraven_failover::planned;
@@ -22,7 +23,8 @@ use crate::topology_manager::preflight::{self, Following, PreflightRequest};
 /// Evaluates every precondition and returns all findings. `rights` holds the permissions that the controllers reported.
 pub async fn dry_run<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     ctx: &StepContext<D, S, C>,
-    (bus, sidecars): (&B, &P),
+    bus: &B,
+    sidecars: &P,
     group: &Group,
     asked: &DryRunRequest,
     rights: &Rights,
@@ -58,22 +60,15 @@ pub async fn dry_run<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     let source = only_writable(group, &answers).filter(|source| source != target);
     let mut following = Following::default();
     if let Some(source) = source.as_ref().filter(|_| group.site(target).is_some()) {
-        match preflight::servers(
-            ctx,
-            group,
-            (source, target),
-            &answers,
-            preflight_request(group, request),
-        )
-        .await
-        {
+        let sites = SitePair::new(source, target);
+        match preflight::servers(ctx, group, sites, &answers, preflight_request(group, request)).await {
             Ok(found) => findings.extend(found),
-            Err(error) => findings.push(Finding::blocks(Check::NotVisible, error)),
+            Err(error) => findings.push(Finding::blocks(Check::NotVisible, error.to_string())),
         }
         let limit = group.spec.planned_failover.max_lag_at_fence;
-        following = measure_lag(ctx, group, (source, target), limit.get()).await;
-        findings.extend(too_far_behind(group, (source, target), &following));
-        findings.extend(cache_check::finding(bus, group, (source, target)).await);
+        following = measure_lag(ctx, group, sites, limit.get()).await;
+        findings.extend(too_far_behind(group, sites, &following));
+        findings.extend(cache_check::finding(bus, group, source, target).await);
     }
     judgement::sort(&mut findings);
     DryRun {
@@ -102,7 +97,7 @@ fn preflight_request(group: &Group, request: &PlannedFailoverRequest) -> Preflig
 async fn measure_lag<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
-    sites: (&SiteName, &SiteName),
+    sites: SitePair<'_>,
     limit: Duration,
 ) -> Following {
     let began = ctx.clock.monotonic();
@@ -119,10 +114,11 @@ async fn measure_lag<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// The finding for a target that is too far behind for the source to be fenced.
-fn too_far_behind(group: &Group, (source, target): (&SiteName, &SiteName), following: &Following) -> Option<Finding> {
+fn too_far_behind(group: &Group, sites: SitePair<'_>, following: &Following) -> Option<Finding> {
+    let SitePair { source, target } = sites;
     let limit = group.spec.planned_failover.max_lag_at_fence;
     if following.purged > 0 {
-        let detail = preflight::purged_gap_message(group, (source, target), following.purged);
+        let detail = preflight::purged_gap_message(group, sites, following.purged);
         return Some(Finding::blocks(Check::FollowersNeedReclone, detail).at(target));
     }
     if following.behind.is_some_and(|behind| behind.by <= limit.get()) {

@@ -34,7 +34,8 @@ pub trait DryRunClient: Send + Sync {
 
 /// Answers the group's dry runs until cancelled, or until the group's sender is dropped.
 pub async fn answer_all<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
-    (ctx, sidecars): (StepContext<D, S, C>, P),
+    ctx: StepContext<D, S, C>,
+    sidecars: P,
     client: impl DryRunClient,
     mut group: watch::Receiver<Arc<Group>>,
     cancel: CancellationToken,
@@ -42,7 +43,7 @@ pub async fn answer_all<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
     loop {
         let known = group.borrow_and_update().clone();
         let changed = match pending_request(&known) {
-            Some(value) if !run_and_record((&ctx, &sidecars), &client, &known, &value).await => cancel
+            Some(value) if !run_and_record(&ctx, &sidecars, &client, &known, &value).await => cancel
                 .run_until_cancelled(ctx.clock.sleep(RETRY_INTERVAL))
                 .await
                 .map(Ok),
@@ -64,7 +65,8 @@ fn pending_request(group: &Group) -> Option<String> {
 
 /// Performs the dry run and returns whether its result was written to the status.
 async fn run_and_record<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
-    (ctx, sidecars): (&StepContext<D, S, C>, &P),
+    ctx: &StepContext<D, S, C>,
+    sidecars: &P,
     client: &impl DryRunClient,
     group: &Group,
     value: &str,
@@ -72,7 +74,7 @@ async fn run_and_record<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
     let answer = match DryRunRequest::parse(value) {
         Ok(request) => {
             let rights = client.rights(group).await;
-            dry_run::dry_run(ctx, (client.bus(), sidecars), group, &request, &rights).await
+            dry_run::dry_run(ctx, client.bus(), sidecars, group, &request, &rights).await
         }
         Err(error) => DryRun {
             request: String::new(),

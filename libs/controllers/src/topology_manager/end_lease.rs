@@ -62,7 +62,8 @@ struct Ending<'a, D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> {
 /// [`Refused`] when the status no longer calls for this command.
 pub async fn end_lease<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus>(
     ctx: &StepContext<D, S, C>,
-    (bus, sidecars): (&B, &X),
+    bus: &B,
+    sidecars: &X,
     waits: &Waits,
     given: &GivenCommand<EndLease>,
     cancel: &CancelFlag,
@@ -120,7 +121,12 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
             Some(_) => self.prepared(group, &waiter).await,
             None => Vec::new(),
         };
-        for (site, consented, received) in consents {
+        for ReceivedConsent {
+            site,
+            consented,
+            received,
+        } in consents
+        {
             waiter.consented(&site, consented, received);
         }
         if let Some(server) = fence {
@@ -321,7 +327,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
             return (Some(fenced), None);
         }
         let former = waiter.former_holder();
-        match ackers::stop(self.ctx, group, (&self.given.about, self.cancel), former).await {
+        match ackers::stop(self.ctx, group, &self.given.about, self.cancel, former).await {
             Some(stopped) => (None, Some(stopped)),
             None if answers => (None, None),
             None => (self.fence(group, waiter).await, None),
@@ -348,7 +354,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
     }
 
     /// Requests all missing consents concurrently.
-    async fn consents(&self, group: &Group, waiter: &Waiter) -> Vec<(SiteName, Consented, MonotonicTime)> {
+    async fn consents(&self, group: &Group, waiter: &Waiter) -> Vec<ReceivedConsent> {
         // A candidate added after the holder was partitioned knows nothing of the promises made to it. The peers named
         // in the lease do, so ask them too.
         let former = &waiter.former_holder().site;
@@ -362,7 +368,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
             .filter(|site| site.name != *former && waiter.lacks_consent_of(&site.name));
         let asked = missing.map(|site| async {
             match self.sidecars.consent(&group.key, site, waiter.epoch()).await {
-                Ok(consented) => Some((site.name.clone(), consented, self.now())),
+                Ok(consented) => Some(ReceivedConsent { site: site.name.clone(), consented, received: self.now() }),
                 Err(error) => {
                     tracing::debug!(group = %group.key, site = %site.name, %error, "could not get the sidecar's consent");
                     None
@@ -494,6 +500,13 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
     fn now(&self) -> MonotonicTime {
         MonotonicTime::new(self.ctx.clock.monotonic())
     }
+}
+
+/// A sidecar's consent, and when it arrived.
+struct ReceivedConsent {
+    site: SiteName,
+    consented: Consented,
+    received: MonotonicTime,
 }
 
 enum Begun {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::checks::judge::{self, Grant};
 use bloodraven_failover::checks::lag::LagWatch;
 use bloodraven_failover::checks::preflight as judgement;
@@ -33,7 +34,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// [`Refused`] when the status no longer calls for this command.
 pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sidecars>(
     ctx: &StepContext<D, S, C>,
-    (bus, sidecars): (&B, &P),
+    bus: &B,
+    sidecars: &P,
     given: &GivenCommand<ProbeGrant>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
@@ -51,7 +53,7 @@ pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sideca
             if is_superseded() {
                 return Err(Refused::Cancelled);
             }
-            check_once(ctx, (bus, sidecars), (given, &group)).await
+            check_once(ctx, bus, sidecars, given, &group).await
         };
         match found {
             Ok(granted) => {
@@ -115,11 +117,13 @@ fn is_assessed_alike(one: &Group, other: &Group) -> bool {
 /// One round of checks. The target's lag is measured last, because it determines the length of the write outage.
 async fn check_once<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     ctx: &StepContext<D, S, C>,
-    clients: (&B, &P),
-    (given, group): (&GivenCommand<ProbeGrant>, &Group),
+    bus: &B,
+    sidecars: &P,
+    given: &GivenCommand<ProbeGrant>,
+    group: &Group,
 ) -> Result<Granted, NotGranted> {
     let run = given.about.run_id;
-    let granted = match check_readiness(ctx, clients, (given, group)).await {
+    let granted = match check_readiness(ctx, bus, sidecars, given, group).await {
         Ok(granted) => granted,
         Err(waiting) => {
             // Restart the lag measurement: the target must also apply everything that the source commits during the
@@ -130,15 +134,16 @@ async fn check_once<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     };
     let ProbeGrant { target, .. } = &given.command;
     let limit = given.command.max_lag_at_fence;
-    let following = preflight::following(ctx, group, (&granted.source, target), run).await;
-    let following = following.map_err(|detail| Waiting {
+    let sites = SitePair::new(&granted.source, target);
+    let following = preflight::following(ctx, group, sites, run).await;
+    let following = following.map_err(|error| Waiting {
         reason: WaitReason::PeerUnreadable,
-        detail,
+        detail: error.to_string(),
     })?;
     if following.purged > 0 {
         let waiting = Waiting {
             reason: WaitReason::TargetNotReady,
-            detail: preflight::purged_gap_message(group, (&granted.source, target), following.purged),
+            detail: preflight::purged_gap_message(group, sites, following.purged),
         };
         return Err(NotGranted::Waiting(AdmissionWait::with_measurement(
             waiting,
@@ -149,7 +154,7 @@ async fn check_once<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     let is_last = |by: Duration| ctx.clock.now().after(by) >= given.command.deadline;
     match following.behind {
         Some(behind) if behind.by <= limit.get() && (behind.is_settled || is_last(behind.by)) => {
-            Ok(recheck_grant(ctx, (given, group), granted).await?)
+            Ok(recheck_grant(ctx, given, group, granted).await?)
         }
         Some(_) | None => Err(Waiting {
             reason: WaitReason::TargetLagging,
@@ -167,7 +172,8 @@ async fn check_once<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
 /// evidence.
 async fn recheck_grant<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    (given, group): (&GivenCommand<ProbeGrant>, &Group),
+    given: &GivenCommand<ProbeGrant>,
+    group: &Group,
     granted: Granted,
 ) -> Result<Granted, Waiting> {
     let time = ctx.clock.now();
@@ -188,8 +194,10 @@ async fn recheck_grant<D: Database, S: GroupStore, C: Clock>(
 /// Probes the sites, then runs the preflight checks.
 async fn check_readiness<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     ctx: &StepContext<D, S, C>,
-    (bus, sidecars): (&B, &P),
-    (given, group): (&GivenCommand<ProbeGrant>, &Group),
+    bus: &B,
+    sidecars: &P,
+    given: &GivenCommand<ProbeGrant>,
+    group: &Group,
 ) -> Result<Granted, NotGranted> {
     let ProbeGrant { target, .. } = &given.command;
     let answers = probe::sites(ctx, group, &[]).await;
@@ -210,7 +218,7 @@ async fn check_readiness<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: B
         return Err(NotGranted::Waiting(wait));
     }
     // Before the servers are checked, since that may end sessions on the source for a run that the cache refuses.
-    let cache_skip_reason = cache_check::admit((ctx, bus), (given, group), &granted.source).await?;
+    let cache_skip_reason = cache_check::admit(ctx, bus, given, group, &granted.source).await?;
     let granted = Granted {
         cache_skip_reason,
         ..granted
@@ -220,10 +228,11 @@ async fn check_readiness<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: B
         grace: given.command.fence_grace.get(),
         end_blockers: given.command.end_blockers,
     };
-    let findings = preflight::servers(ctx, group, (&granted.source, target), &answers, asking).await;
-    let findings = findings.map_err(|detail| Waiting {
+    let sites = SitePair::new(&granted.source, target);
+    let findings = preflight::servers(ctx, group, sites, &answers, asking).await;
+    let findings = findings.map_err(|error| Waiting {
         reason: WaitReason::PeerUnreadable,
-        detail,
+        detail: error.to_string(),
     })?;
     match AdmissionWait::for_findings(&findings) {
         Some(wait) => Err(NotGranted::Waiting(wait)),
@@ -262,8 +271,8 @@ async fn check_controllers<C: Clock, B: Bus>(clock: &C, bus: &B, group: &Group) 
     }
     let apart: Vec<String> = signs
         .iter()
-        .filter_map(|(name, sign, asked)| match sign {
-            PresenceReply::Ready(Some(theirs)) => describe_clock_skew(name, *theirs, *asked),
+        .filter_map(|(name, sign, (before, after))| match sign {
+            PresenceReply::Ready(Some(theirs)) => describe_clock_skew(name, *theirs, *before, *after),
             PresenceReply::Ready(None) | PresenceReply::NotReady | PresenceReply::Absent => None,
         })
         .collect();
@@ -276,7 +285,7 @@ async fn check_controllers<C: Clock, B: Bus>(clock: &C, bus: &B, group: &Group) 
 
 /// Describes the skew of a controller's clock if it exceeds the limit. `theirs` was read between the local times
 /// `before` and `after`, so the result is a lower bound.
-fn describe_clock_skew(name: &str, theirs: Timestamp, (before, after): (Timestamp, Timestamp)) -> Option<String> {
+fn describe_clock_skew(name: &str, theirs: Timestamp, before: Timestamp, after: Timestamp) -> Option<String> {
     let (ahead, behind) = (theirs.since(after), before.since(theirs));
     let describe = |by: Duration, where_to: &str| {
         (by > deadlines::GRANT_MAX_AGE).then(|| {

@@ -73,7 +73,8 @@ pub fn tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P: Prese
     context: GroupContext<D, S, C, B, K>,
     mut watch: impl FnMut() -> watch::Receiver<Arc<Group>>,
     generation: Generation,
-    (presence, seen): (BoxFuture<'static, Option<P>>, watch::Sender<PrimarySight>),
+    presence: BoxFuture<'static, Option<P>>,
+    seen: watch::Sender<PrimarySight>,
 ) -> Vec<Task> {
     let (sender, news) = mpsc::channel(UPDATE_QUEUE_CAPACITY);
     let own = watch();
@@ -141,7 +142,7 @@ pub fn tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P: Prese
         observations.run(observed, cancel.clone()).boxed(),
     ));
     let cancel = cancel.clone();
-    let topology = Topology::new(context, (own, &first), (seen, updates));
+    let topology = Topology::new(context, own, &first, seen, updates);
     tasks.push((format!("topology {key}"), topology.run(news, presence, cancel).boxed()));
     tasks
 }
@@ -174,11 +175,13 @@ struct Topology<D: Database, S: GroupStore, C: Clock, B> {
 impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
     fn new<K>(
         context: GroupContext<D, S, C, B, K>,
-        (group, first): (watch::Receiver<Arc<Group>>, &Group),
-        (primary_sight, updates): (watch::Sender<PrimarySight>, watch::Sender<Option<SitesUpdate>>),
+        group: watch::Receiver<Arc<Group>>,
+        first: &Group,
+        primary_sight: watch::Sender<PrimarySight>,
+        updates: watch::Sender<Option<SitesUpdate>>,
     ) -> Self {
         let ctx = context.ctx;
-        let losses = LossDetector::new((ctx.clone(), context.bus), context.latest_probes, context.ids, first);
+        let losses = LossDetector::new(ctx.clone(), context.bus, context.latest_probes, context.ids, first);
         let report = context.report;
         let reset = GaugeReset {
             group: group.borrow().clone(),

@@ -93,7 +93,7 @@ impl Debounce {
 
 impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
     /// Starts from the primary named in the group's status. Observations are published to `latest_probes`.
-    pub fn new((ctx, bus): (StepContext<D, S, C>, B), latest_probes: LatestProbes, ids: RunIds, group: &Group) -> Self {
+    pub fn new(ctx: StepContext<D, S, C>, bus: B, latest_probes: LatestProbes, ids: RunIds, group: &Group) -> Self {
         latest_probes.saw(&group.key, &PrimarySight::Undecided);
         Self {
             ctx,
@@ -151,7 +151,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
         self.latest_probes.saw_lease(&group.key, self.lease.seen());
         self.log(group, &sight, now);
         let lasting = self.without.look(group, &sight, now);
-        if let Some(lost) = without_writer::loss(group, detectors, &self.last, (&sight, lease), lasting) {
+        if let Some(lost) = without_writer::loss(group, detectors, &self.last, &sight, lease, lasting) {
             self.report_loss(group, lost, now).await;
         }
         match sight.clone() {

@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
+use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::checks::gtids::received;
 use bloodraven_failover::checks::judge::Answers;
 use bloodraven_failover::checks::lag::Behind;
 use bloodraven_failover::checks::preflight::{self, Evidence};
 use bloodraven_failover::fitness;
 use bloodraven_failover::health::topology::lost_to;
-use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{Clock, Database, DatabaseSession, GroupStore, ServerAddress, ServerExamination};
+use bloodraven_gtid::{GtidSet, ParseGtidError};
+use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerExamination};
 use bloodraven_types::enums::Check;
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::tls::ChannelTls;
@@ -48,6 +49,28 @@ pub struct PreflightRequest {
     pub end_blockers: bool,
 }
 
+/// Why the evidence for a check could not be gathered.
+#[derive(Debug, thiserror::Error)]
+pub enum PreflightError {
+    /// The site was removed from the group.
+    #[error("site \"{0}\" is not in spec.sites")]
+    UnknownSite(SiteName),
+    /// A server could not be queried.
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
+    /// A site's `gtid_executed` is malformed.
+    #[error("cannot parse gtid_executed of site \"{site}\": {error}")]
+    InvalidExecutedSet {
+        /// The site.
+        site: SiteName,
+        /// The syntax error.
+        error: ParseGtidError,
+    },
+    /// Another GTID set is malformed.
+    #[error(transparent)]
+    InvalidGtidSet(#[from] ParseGtidError),
+}
+
 /// Checks whether the target has applied everything that the source had executed when it was queried (X-LAG-01).
 ///
 /// # Errors
@@ -55,13 +78,14 @@ pub struct PreflightRequest {
 pub async fn following<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
-    (source, target): (&SiteName, &SiteName),
+    sites: SitePair<'_>,
     run: RunId,
-) -> Result<Following, String> {
+) -> Result<Following, PreflightError> {
+    let SitePair { source, target } = sites;
     let asked = ctx.clock.monotonic();
     let executed = executed(ctx, group, source).await?;
     let goal = ctx.admissions.with(run, |seen| seen.lag.goal(asked, executed.clone()));
-    let Ok((missing, holds)) = applied(ctx, group, target, (&executed, &goal)).await else {
+    let Ok((missing, holds)) = applied(ctx, group, target, &executed, &goal).await else {
         // The next probe of the target reports its problem.
         return Ok(Following::default());
     };
@@ -70,7 +94,7 @@ pub async fn following<D: Database, S: GroupStore, C: Clock>(
     let purged = if holds {
         0
     } else {
-        count_purged_missing(ctx, group, (source, target)).await?
+        count_purged_missing(ctx, group, sites).await?
     };
     Ok(Following {
         behind: holds.then(reached).flatten(),
@@ -84,22 +108,24 @@ pub async fn following<D: Database, S: GroupStore, C: Clock>(
 async fn count_purged_missing<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
-    (source, target): (&SiteName, &SiteName),
-) -> Result<u64, String> {
+    sites: SitePair<'_>,
+) -> Result<u64, PreflightError> {
+    let SitePair { source, target } = sites;
     let mut session = open(ctx, group, source).await?;
-    let purged = session.purged().await.map_err(|error| error.to_string())?;
+    let purged = session.purged().await?;
     ctx.sessions.put(session);
     let mut session = open(ctx, group, target).await?;
-    let seen = session.observe().await.map_err(|error| error.to_string())?;
+    let seen = session.observe().await?;
     ctx.sessions.put(session);
-    let set = |text: &str| text.parse::<GtidSet>().map_err(|error| error.to_string());
+    let set = |text: &str| text.parse::<GtidSet>();
     let has = set(&seen.gtid_executed)?.union(&set(&received(&seen))?);
     let lost = lost_to(&has, &set(&purged)?);
     Ok(lost.map_or(0, |lost| u64::try_from(lost.count()).unwrap_or(u64::MAX)))
 }
 
 /// The message for a target that can never catch up with the source, however long the run waits.
-pub fn purged_gap_message(group: &Group, (source, target): (&SiteName, &SiteName), purged: u64) -> String {
+pub fn purged_gap_message(group: &Group, sites: SitePair<'_>, purged: u64) -> String {
+    let SitePair { source, target } = sites;
     format!(
         "\"{target}\" lacks {purged} transactions that \"{source}\" has purged from its binary logs (gtid_purged), and can never get them by \
          replication; replace its data: kubectl bloodraven reclone {} {target} --cold",
@@ -111,12 +137,15 @@ async fn executed<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteName,
-) -> Result<GtidSet, String> {
+) -> Result<GtidSet, PreflightError> {
     let mut session = open(ctx, group, site).await?;
-    let (_, executed) = session.executed().await.map_err(|error| error.to_string())?;
+    let (_, executed) = session.executed().await?;
     ctx.sessions.put(session);
     let parsed = executed.parse();
-    parsed.map_err(|error| format!("cannot parse gtid_executed of site \"{site}\": {error}"))
+    parsed.map_err(|error| PreflightError::InvalidExecutedSet {
+        site: site.clone(),
+        error,
+    })
 }
 
 /// Returns how many transactions of `all` the site lacks, and whether it applies `goal` within [`CATCH_UP_TIMEOUT`].
@@ -124,17 +153,14 @@ async fn applied<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteName,
-    (all, goal): (&GtidSet, &GtidSet),
-) -> Result<(u64, bool), String> {
+    all: &GtidSet,
+    goal: &GtidSet,
+) -> Result<(u64, bool), PreflightError> {
     let mut session = open(ctx, group, site).await?;
-    let (_, executed) = session.executed().await.map_err(|error| error.to_string())?;
-    let executed: GtidSet = executed.parse().map_err(|error| format!("{error}"))?;
+    let (_, executed) = session.executed().await?;
+    let executed: GtidSet = executed.parse()?;
     let missing = u64::try_from(all.subtract(&executed).count()).unwrap_or(u64::MAX);
-    let holds = executed.contains(goal)
-        || session
-            .wait_for_executed(&goal.to_string(), CATCH_UP_TIMEOUT)
-            .await
-            .map_err(|error| error.to_string())?;
+    let holds = executed.contains(goal) || session.wait_for_executed(&goal.to_string(), CATCH_UP_TIMEOUT).await?;
     ctx.sessions.put(session);
     Ok((missing, holds))
 }
@@ -143,12 +169,12 @@ async fn open<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteName,
-) -> Result<D::Session, String> {
+) -> Result<D::Session, PreflightError> {
     let spec = group
         .site(site)
-        .ok_or_else(|| format!("site \"{site}\" is not in spec.sites"))?;
+        .ok_or_else(|| PreflightError::UnknownSite(site.clone()))?;
     let opened = ctx.sessions.checked(&ServerAddress::administrative(spec)).await;
-    opened.map_err(|error| error.to_string())
+    Ok(opened?)
 }
 
 /// Examines the source and the target, and tests the replication account on the target (X-PRE-01).
@@ -158,10 +184,11 @@ async fn open<D: Database, S: GroupStore, C: Clock>(
 pub async fn servers<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
-    (source, target): (&SiteName, &SiteName),
+    sites: SitePair<'_>,
     answers: &Answers,
     asking: PreflightRequest,
-) -> Result<Vec<Finding>, String> {
+) -> Result<Vec<Finding>, PreflightError> {
+    let SitePair { source, target } = sites;
     let responding = group
         .spec
         .sites
@@ -189,7 +216,7 @@ pub async fn servers<D: Database, S: GroupStore, C: Clock>(
             answers,
             on_source: &on_source,
             on_target: &on_target,
-            login: &login,
+            login_error: login.as_ref().err().map(|error| error as _),
             end_blockers: asking.end_blockers,
         },
     );
@@ -198,7 +225,7 @@ pub async fn servers<D: Database, S: GroupStore, C: Clock>(
     findings.extend(fitness::planned::findings(group, source, target, &settings));
     findings.extend(fitness::planned::errant_target(group, source, target, answers));
     let configured = ctx.sessions.configured_tls();
-    findings.extend(preflight::replication_tls((source, target), tls.as_ref(), &configured));
+    findings.extend(preflight::replication_tls(sites, tls.as_ref(), &configured));
     preflight::sort(&mut findings);
     Ok(findings)
 }
@@ -219,10 +246,10 @@ async fn examine<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteName,
-) -> Result<(ServerExamination, Option<ChannelTls>), String> {
+) -> Result<(ServerExamination, Option<ChannelTls>), PreflightError> {
     let mut session = open(ctx, group, site).await?;
-    let examined = session.examine().await.map_err(|error| error.to_string())?;
-    let tls = session.channel_tls().await.map_err(|error| error.to_string())?;
+    let examined = session.examine().await?;
+    let tls = session.channel_tls().await?;
     ctx.sessions.put(session);
     Ok((examined, tls))
 }
@@ -231,10 +258,10 @@ async fn replication_login<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     target: &SiteName,
-) -> Result<(), String> {
+) -> Result<(), PreflightError> {
     let Some(site) = group.site(target) else {
-        return Err(format!("site \"{target}\" is not in spec.sites"));
+        return Err(PreflightError::UnknownSite(target.clone()));
     };
     let tried = ctx.sessions.try_replication_login(&ServerAddress::client(site)).await;
-    tried.map_err(|error| error.to_string())
+    Ok(tried?)
 }

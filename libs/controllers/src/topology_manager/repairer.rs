@@ -158,7 +158,7 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
             let Some(_step) = self.generation.begin(site) else {
                 continue;
             };
-            let done = repair::fence_second_writer(&self.ctx, &group.key, &self.owner, (resolution, site)).await;
+            let done = repair::fence_second_writer(&self.ctx, &group.key, &self.owner, resolution, site).await;
             if done.is_ok() {
                 (self.report)(&group.key, Report::Fenced(site, "split-brain"));
                 (self.report)(&group.key, Report::SplitBrainResolved(&resolution.keep));

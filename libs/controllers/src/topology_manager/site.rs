@@ -235,7 +235,7 @@ async fn follow<D: Database, S: GroupStore, C: Clock>(
     if primary.name == site.name {
         return None;
     }
-    if let Some((state, reason, detail)) = reclone::standing(group, &site.name) {
+    if let Some(reclone::ConvergenceObstacle { state, reason, detail }) = reclone::standing(group, &site.name) {
         return Some(Converged {
             state,
             reason,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bloodraven_controllers::publisher::publish::follow_record;
 use bloodraven_controllers::topology_manager::converge::{Converged, converge, repoint_replicas};
 use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_ports::PublicationError;
 use bloodraven_sim::server::{Link, Replica, Server};
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, address, run_id, uuid_of};
 use bloodraven_sim::{Fault, Kind, Plan, Processes, Setting, World};
@@ -321,10 +322,9 @@ fn a_failed_record_is_a_warning() {
 }
 
 /// Points the DNS record at the primary according to `group`, and returns any error as its message.
-fn point_record(world: &World, group: &Group) -> Result<Option<SiteName>, String> {
+fn point_record(world: &World, group: &Group) -> Result<Option<SiteName>, PublicationError> {
     let (store, publication) = (world.store(), world.publication());
-    let moved = world.run(follow_record(&store, &publication, group)).unwrap();
-    moved.map_err(|error| error.to_string())
+    world.run(follow_record(&store, &publication, group)).unwrap()
 }
 
 /// A publisher that was paused during a run does not point the DNS record back to the old primary. spec: PF-CLM-02
@@ -334,7 +334,7 @@ fn an_old_decision_points_no_record() {
     let before = world.group();
     world.bring_to(Phase::Publishing);
     world.state().published.dns = Some(SiteName::new(TARGET));
-    let told = point_record(&world, &before).unwrap_err();
+    let told = point_record(&world, &before).unwrap_err().to_string();
     assert!(told.contains("the group has changed, and"), "{told}");
     assert_eq!(world.state().published.dns, Some(SiteName::new(TARGET)));
 }

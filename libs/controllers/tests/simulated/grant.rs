@@ -57,7 +57,7 @@ fn reasons(world: &World) -> Vec<WaitReason> {
 
 /// Probes while an obstacle lasts for five seconds, and asserts that the wait is reported once and the grant follows.
 #[track_caller]
-fn assert_waits(world: &World, (site, hinder, heal): (&'static str, Change, Change), reason: WaitReason, detail: &str) {
+fn assert_waits(world: &World, site: &'static str, hinder: Change, heal: Change, reason: WaitReason, detail: &str) {
     world.state().change(site, hinder);
     granted(carry_out_beside(world, async {
         world.time.sleep(Duration::from_secs(5)).await;
@@ -137,12 +137,12 @@ fn each_wait_is_told_once() {
         let world = admitting();
         world.state().expected_writers = 2;
         world.state().commit(SOURCE);
-        assert_waits(&world, (site, hinder, heal), reason, detail);
+        assert_waits(&world, site, hinder, heal, reason, detail);
     }
     let world = admitting();
     world.faults(TARGET, Some(Kind::ReplicationLogin), 0, 8, Fault::Refuse(1045));
     let detail = "ReplicationLoginFails on \"pdx\"";
-    assert_waits(&world, (TARGET, |_| {}, |_| {}), PreflightFailed, detail);
+    assert_waits(&world, TARGET, |_| {}, |_| {}, PreflightFailed, detail);
 }
 
 fn mend(server: &mut Server) {
@@ -236,7 +236,7 @@ fn what_does_not_matter_is_no_wait() {
 #[test]
 fn a_recorded_wait_is_not_told_again() {
     let world = admitting();
-    assert_waits(&world, (SOURCE, block, mend), FenceWouldBlock, "");
+    assert_waits(&world, SOURCE, block, mend, FenceWouldBlock, "");
     let waiting = told(&world).remove(0);
     let world = admitting();
     take_in(&world, Fact::Waiting(waiting));
@@ -409,8 +409,13 @@ fn a_replaced_managers_step_is_waited_for() {
     let key = world.key();
     let step = steps.generation(&key).begin(&SOURCE.into());
     steps.generation(&key);
-    let ports = (world.bus(), world.sidecars());
-    let manager = TopologyManager::new(world.step_context(), ports, (steps, LatestProbes::default()));
+    let manager = TopologyManager::new(
+        world.step_context(),
+        world.bus(),
+        world.sidecars(),
+        steps,
+        LatestProbes::default(),
+    );
     let done = async {
         world.time.sleep(Duration::from_secs(3)).await;
         drop(step);
@@ -553,7 +558,7 @@ fn a_dry_run_finds_what_a_request_would_wait_for() {
         let (ctx, group) = (world.step_context(), world.group());
         let (sidecars, rights) = (world.sidecars(), Rights::new());
         let answer = world
-            .run(dry_run(&ctx, (&world.bus(), &sidecars), &group, &asked, &rights))
+            .run(dry_run(&ctx, &world.bus(), &sidecars, &group, &asked, &rights))
             .unwrap();
         let mut findings = answer.findings.iter();
         let named = findings.any(|finding| finding.detail.starts_with("TargetNotReady"));

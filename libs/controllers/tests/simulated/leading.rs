@@ -181,7 +181,7 @@ impl Deployment {
             let stopped = async {
                 let _ = stopped.await;
             };
-            lead((own.clone(), own.clone()), candidate, own.clone(), (changes, stopped)).await;
+            lead(own.clone(), own.clone(), candidate, own.clone(), changes, stopped).await;
             // Only a mutant still has work in flight here.
             own.ends().await;
         };

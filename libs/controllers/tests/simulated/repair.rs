@@ -366,7 +366,7 @@ fn resolve_as(world: &World, owner: &str, awaits: u64) -> Option<Result<Sessions
         by: KeptBy::History,
         fence: vec![site.clone()],
     };
-    let repair = fence_second_writer(&ctx, &key, owner, (&resolution, &site));
+    let repair = fence_second_writer(&ctx, &key, owner, &resolution, &site);
     world.run(EndedAfter::after(awaits, repair)).unwrap()
 }
 

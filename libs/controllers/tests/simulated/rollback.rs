@@ -53,14 +53,14 @@ pub(crate) fn from_the_gate(reason: Reason) -> World {
 /// Asserts that the rollback ends with `end` and `warnings`, sends `to_target` to the target, and touches neither a
 /// peer nor a source that must stay fenced.
 #[track_caller]
-fn assert_ends(world: &World, end: (Outcome, Reason), warnings: &[Warning], to_target: &[Kind]) {
+fn assert_ends(world: &World, outcome: Outcome, reason: Reason, warnings: &[Warning], to_target: &[Kind]) {
     let writable = is_open(world, SOURCE);
     let result = to_the_end(world);
-    assert_eq!((result.outcome, result.reason.unwrap()), end);
+    assert_eq!((result.outcome, result.reason.unwrap()), (outcome, reason));
     assert_eq!(result.warnings, warnings);
     let journal = world.journal();
     assert_eq!(journal.role_changes(TARGET), to_target);
-    let opened = end.0 == RolledBack && !writable;
+    let opened = outcome == RolledBack && !writable;
     assert_eq!(
         journal.role_changes(SOURCE),
         vec![Kind::OpenForWrites; usize::from(opened)]
@@ -106,7 +106,7 @@ fn a_run_goes_back() {
     for (back, trouble, reason, to_target) in cases {
         let world = back(reason);
         trouble(&world);
-        assert_ends(&world, (RolledBack, reason), &[], to_target);
+        assert_ends(&world, RolledBack, reason, &[], to_target);
         let target = world.state().server(TARGET).unwrap().clone();
         let runs = |channel: &Replica| channel.io_started && channel.sql_started;
         assert!(target.super_read_only && target.channels.iter().any(runs), "{reason}");
@@ -129,7 +129,7 @@ fn an_open_target_with_other_transactions_is_held() {
     let world = from_the_gate(PromotionAborted);
     open_target(&world);
     commit_on_target(&world);
-    assert_ends(&world, (ManualRecoveryRequired, ExecuteFailed), &[], &[]);
+    assert_ends(&world, ManualRecoveryRequired, ExecuteFailed, &[], &[]);
     assert!(world.group().status.planned_failover_hold.is_some());
 }
 
@@ -141,7 +141,7 @@ fn a_writable_source_is_not_unfenced() {
     open_source(&world);
     half_open_target(&world);
     let set_back = [Kind::SetSuperReadOnly, Kind::ChangeSource, Kind::StartReplica];
-    assert_ends(&world, (RolledBack, SourceUnfenced), &[], &set_back);
+    assert_ends(&world, RolledBack, SourceUnfenced, &[], &set_back);
 
     let troubles: [Trouble; 2] = [refuse_to_fence, |world| silence(world, TARGET)];
     for trouble in troubles {
@@ -164,14 +164,14 @@ fn two_writers_are_held() {
     let world = from_the_gate(SourceUnfenced);
     open_source(&world);
     open_target(&world);
-    assert_ends(&world, (ManualRecoveryRequired, ForeignWritable), &[], &[]);
+    assert_ends(&world, ManualRecoveryRequired, ForeignWritable, &[], &[]);
     let hold = world.group().status.planned_failover_hold.unwrap();
     assert_eq!(hold.ambiguous_sites, [SiteName::new(SOURCE), SiteName::new(TARGET)]);
 
     let world = from_the_lag_wait(SourceUnfenced);
     open_source(&world);
     world.state().change(PEER, Server::open);
-    assert_ends(&world, (RolledBack, SourceUnfenced), &[], &[]);
+    assert_ends(&world, RolledBack, SourceUnfenced, &[], &[]);
 }
 
 /// Decision 3: any other writable site keeps the source fenced and is not fenced itself, while a merely unresponsive
@@ -182,22 +182,22 @@ fn a_writable_site_keeps_the_source_fenced() {
     for site in [PEER, READER, TARGET] {
         let world = from_the_lag_wait(LagTimeout);
         world.state().change(site, Server::open);
-        assert_ends(&world, (SourceLeftFenced, ForeignWritable), &[], &[]);
+        assert_ends(&world, SourceLeftFenced, ForeignWritable, &[], &[]);
         assert_eq!(world.violations(), Vec::<String>::new());
 
         let world = from_the_lag_wait(LagTimeout);
         silence(&world, site);
-        assert_ends(&world, (RolledBack, LagTimeout), &[], &[]);
+        assert_ends(&world, RolledBack, LagTimeout, &[], &[]);
     }
     let world = from_the_gate(PromotionAborted);
     open_target(&world);
-    assert_ends(&world, (SourceLeftFenced, ForeignWritable), &[NO_CHANNEL], &[]);
+    assert_ends(&world, SourceLeftFenced, ForeignWritable, &[NO_CHANNEL], &[]);
 
     let world = from_the_lag_wait(LagTimeout);
     let stop = |server: &mut Server| server.channels.iter_mut().for_each(Replica::stop);
     world.state().change(TARGET, stop);
     world.state().change(PEER, Server::open);
-    assert_ends(&world, (SourceLeftFenced, ForeignWritable), &[NO_CHANNEL], &[]);
+    assert_ends(&world, SourceLeftFenced, ForeignWritable, &[NO_CHANNEL], &[]);
 }
 
 /// A source that lost its last commits in a crash stays fenced while another site has them, because new transactions
@@ -220,16 +220,16 @@ fn a_source_that_has_lost_its_tail_stays_fenced() {
 fn a_lost_source_is_left_at_once() {
     let world = from_the_lag_wait(SourceLost);
     silence(&world, SOURCE);
-    let ((), took) = timed(&world, || assert_ends(&world, (SourceLeftFenced, SourceLost), &[], &[]));
+    let ((), took) = timed(&world, || assert_ends(&world, SourceLeftFenced, SourceLost, &[], &[]));
     assert_took(took, 0.0..=6.0, "one look");
 
     let world = from_the_lag_wait(SourceLost);
     open_source(&world);
-    assert_ends(&world, (RolledBack, SourceLost), &[], &[]);
+    assert_ends(&world, RolledBack, SourceLost, &[], &[]);
 
     let world = from_the_lag_wait(LagTimeout);
     world.faults(SOURCE, None, 0, 2, Fault::Unreachable);
-    assert_ends(&world, (RolledBack, LagTimeout), &[], &[]);
+    assert_ends(&world, RolledBack, LagTimeout, &[], &[]);
 }
 
 /// Decision 5: a fence that is not provably the run's, because authority changed first or the server was replaced, is
@@ -240,17 +240,18 @@ fn a_fence_of_others_is_never_lifted() {
     let world = run_in(Phase::Fencing);
     world.state().change(SOURCE, Server::fence);
     world.feed(Input::Fence(FenceFact::Failed(step_failed(AuthorityChanged))));
-    assert_ends(&world, (SourceLeftFenced, AuthorityChanged), &[NOT_OURS], &[]);
+    assert_ends(&world, SourceLeftFenced, AuthorityChanged, &[NOT_OURS], &[]);
 
     let world = from_the_lag_wait(LagTimeout);
     replace_source(&world);
-    assert_ends(&world, (SourceLeftFenced, LagTimeout), &[NOT_OURS, REPLACED], &[]);
+    assert_ends(&world, SourceLeftFenced, LagTimeout, &[NOT_OURS, REPLACED], &[]);
 
     let world = from_the_gate(AuthorityChanged);
     replace_source(&world);
     assert_ends(
         &world,
-        (SourceLeftFenced, AuthorityChanged),
+        SourceLeftFenced,
+        AuthorityChanged,
         &[NO_CHANNEL, NOT_OURS, REPLACED],
         &[],
     );
@@ -258,7 +259,7 @@ fn a_fence_of_others_is_never_lifted() {
     let world = from_the_gate(AuthorityChanged);
     replace_source(&world);
     open_source(&world);
-    assert_ends(&world, (RolledBack, AuthorityChanged), &[NO_CHANNEL, REPLACED], &[]);
+    assert_ends(&world, RolledBack, AuthorityChanged, &[NO_CHANNEL, REPLACED], &[]);
 }
 
 /// Decision 6: a target at `super_read_only=OFF` is fenced before the source is made writable; if either statement
@@ -268,7 +269,7 @@ fn the_way_back_has_thirty_seconds() {
     let world = from_the_gate(PromotionAborted);
     half_open_target(&world);
     let set_back = [Kind::SetSuperReadOnly, Kind::ChangeSource, Kind::StartReplica];
-    assert_ends(&world, (RolledBack, PromotionAborted), &[], &set_back);
+    assert_ends(&world, RolledBack, PromotionAborted, &[], &set_back);
     assert_eq!(world.violations(), Vec::<String>::new());
 
     let shut = from_the_gate(PromotionAborted);
@@ -298,7 +299,7 @@ fn a_target_that_is_gone_does_not_keep_the_source_fenced() {
     for (trouble, reason) in cases {
         let world = from_the_gate(reason);
         trouble(&world);
-        assert_ends(&world, (RolledBack, reason), &[NO_CHANNEL], &[]);
+        assert_ends(&world, RolledBack, reason, &[NO_CHANNEL], &[]);
     }
 }
 

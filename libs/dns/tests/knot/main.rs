@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bloodraven_dns::DnsUpdates;
 use bloodraven_lab::ProcessName;
-use bloodraven_ports::stands;
+use bloodraven_ports::{StaleDecision, stands};
 use bloodraven_service::SystemClock;
 use futures::FutureExt as _;
 use serde_json::json;
@@ -92,7 +92,7 @@ async fn the_record_never_names_two_sites() {
 async fn an_old_decision_changes_no_record() {
     let site = Site::up("old-decision").await;
     assert!(site.point("iad").await.unwrap());
-    let moved_on = || async { Err("the run has moved on".to_owned()) }.boxed();
+    let moved_on = || async { Err(StaleDecision::RunNotLive("the run has moved on".into())) }.boxed();
     let told = site.point_late("pdx", &moved_on).await.unwrap_err().to_string();
     assert!(told.contains("the run has moved on"), "{told}");
     assert_eq!(site.records("orders"), ["60 A 192.0.2.10"]);

@@ -9,6 +9,7 @@ use super::roles::{is_attached, is_replica_of};
 use super::staleness::may_attach;
 use super::support::other_manager;
 use super::view::View;
+use crate::checks::SitePair;
 
 /// How the target's cache relates to the source's.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,12 +28,8 @@ pub enum Pairing {
 }
 
 /// Evaluates one poll of the caches at `source` and `target`.
-pub fn pairing(
-    group: &Group,
-    (source, target): (&SiteName, &SiteName),
-    probes: &CacheProbes,
-    now: Timestamp,
-) -> Pairing {
+pub fn pairing(group: &Group, sites: SitePair<'_>, probes: &CacheProbes, now: Timestamp) -> Pairing {
+    let SitePair { source, target } = sites;
     let view = View::new(group, probes, now);
     pair(&view, source, target).unwrap_or_else(Pairing::Obstructed)
 }
@@ -82,7 +79,7 @@ fn pair(view: &View<'_>, source: &SiteName, target: &SiteName) -> Result<Pairing
         return Err(obstacle(Temporary, source, "is not yet confirmed as the master"));
     }
     let reason = view.stale.get(target).copied();
-    if may_attach((replica, reason), master, view.known.former_replication_id.as_ref()) {
+    if may_attach(replica, reason, master, view.known.former_replication_id.as_ref()) {
         return Ok(Pairing::Attachable);
     }
     let problem = "holds data that the master may lack; to discard that data, make it a replica with REPLICAOF";

@@ -90,7 +90,8 @@ pub(super) fn stale_sites(view: &View<'_>, leader: &Leader) -> StaleSites {
 
 /// Whether a cache may be attached to the master, which replaces its data. `former` is the master's previous replication ID.
 pub(super) fn may_attach(
-    (seen, reason): (&CacheObservation, Option<StaleReason>),
+    seen: &CacheObservation,
+    reason: Option<StaleReason>,
     master: &CacheObservation,
     former: Option<&String>,
 ) -> bool {

@@ -111,7 +111,7 @@ pub(super) fn report_not_rejoined(
 pub(super) fn is_attachable(view: &View<'_>, site: &SiteName, master: &SiteName, plan: &CachePlan) -> bool {
     let former = plan.status.former_replication_id.as_ref();
     let reports = view.report(site).zip(view.report(master));
-    reports.is_some_and(|(seen, master)| may_attach((seen, view.stale.get(site).copied()), master, former))
+    reports.is_some_and(|(seen, master)| may_attach(seen, view.stale.get(site).copied(), master, former))
 }
 
 /// The suggested fix for a cache that is not replicating. A second master with data gets none, because it has its own

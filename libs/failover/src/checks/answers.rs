@@ -1,6 +1,7 @@
 //! The results of probing every site of a group.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::observation::ServerObservation;
@@ -8,8 +9,27 @@ use bloodraven_types::{Group, SiteName};
 
 use crate::fitness::must_respond;
 
-/// One site's probe result: an observation, or the error text.
-pub type Answer = Result<ServerObservation, String>;
+/// Why a site could not be probed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProbeError {
+    /// The site was removed from the group.
+    #[error("site \"{0}\" is not in spec.sites")]
+    UnknownSite(SiteName),
+    /// The connection or a statement failed, with this message from the database client.
+    #[error("{0}")]
+    Failed(String),
+    /// The server did not respond in time.
+    #[error("{site} did not respond within {limit:?}")]
+    TimedOut {
+        /// The site.
+        site: SiteName,
+        /// The timeout.
+        limit: Duration,
+    },
+}
+
+/// One site's probe result: an observation, or the error.
+pub type Answer = Result<ServerObservation, ProbeError>;
 
 /// The probe results by site.
 pub type Answers = BTreeMap<SiteName, Answer>;
@@ -47,7 +67,9 @@ pub fn peers(group: &Group, except: &[&SiteName], answers: &Answers) -> Peers {
         match answers.get(&site.name) {
             Some(Ok(answer)) if answer.is_writable() => peers.writable.push(site.name.clone()),
             Some(Ok(_)) => {}
-            Some(Err(error)) if must_respond(group, site) => peers.unreadable.push((site.name.clone(), error.clone())),
+            Some(Err(error)) if must_respond(group, site) => {
+                peers.unreadable.push((site.name.clone(), error.to_string()))
+            }
             None if must_respond(group, site) => peers.unreadable.push((site.name.clone(), "not probed".to_owned())),
             Some(Err(_)) | None => peers.silent_readers.push(site.name.clone()),
         }

@@ -11,12 +11,13 @@ use bloodraven_types::group::SiteSpec;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::{Group, Reason, ServerUuid, SiteName, SiteRole, WaitReason};
 
+use crate::checks::SitePair;
 use crate::checks::answers::{answered, silent_readers};
 use crate::checks::gtids;
 use crate::fitness::annotations::pause_advice;
 use crate::fitness::must_respond;
 
-pub use crate::checks::answers::{Answer, Answers, Peers, peers};
+pub use crate::checks::answers::{Answer, Answers, Peers, ProbeError, peers};
 
 /// The result of the admission probes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -334,12 +335,15 @@ impl GateRefusal {
 /// Returns the first check that failed.
 pub fn gate(
     group: &Group,
-    sites: (&SiteName, &SiteName),
+    sites: SitePair<'_>,
     bound: Bound<'_>,
     target: &ServerObservation,
     answers: &Answers,
 ) -> Result<Peers, GateRefusal> {
-    let (source_site, target_site) = sites;
+    let SitePair {
+        source: source_site,
+        target: target_site,
+    } = sites;
     promotable(group, target_site)?;
     let refusal = |reason, detail: String| GateRefusal {
         reason,
@@ -397,10 +401,11 @@ fn foreign_writers(sites: Vec<SiteName>) -> GateRefusal {
 /// Returns the other sites that accept or have accepted writes.
 pub fn alone(
     group: &Group,
-    (source, target): (&SiteName, &SiteName),
+    sites: SitePair<'_>,
     bound: Bound<'_>,
     answers: &Answers,
 ) -> Result<Vec<SiteName>, GateRefusal> {
+    let SitePair { source, target } = sites;
     let mut silent = Vec::new();
     match check_source_fenced(source, bound, answers) {
         Ok(()) => {}

@@ -13,6 +13,7 @@ use bloodraven_types::preflight::{Finding, MissingRight, Rights};
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{Group, SiteName, WaitReason, Warning};
 
+use crate::checks::SitePair;
 use crate::checks::channel_tls;
 use crate::checks::judge::Answers;
 
@@ -46,8 +47,8 @@ pub struct Evidence<'a> {
     pub on_source: &'a ServerExamination,
     /// The examination of the target server.
     pub on_target: &'a ServerExamination,
-    /// The result of connecting to the target with the replication account.
-    pub login: &'a Result<(), String>,
+    /// Why the replication account could not connect to the target, if it could not.
+    pub login_error: Option<&'a dyn std::error::Error>,
     /// Whether the run lets the fencer kill blocking sessions on the source instead of waiting for them.
     pub end_blockers: bool,
 }
@@ -73,7 +74,7 @@ pub fn findings(group: &Group, evidence: Evidence<'_>) -> Vec<Finding> {
 
     found.extend(events(target, evidence.on_source, evidence.on_target));
     found.extend(purged(group, evidence));
-    if let Err(error) = evidence.login {
+    if let Some(error) = evidence.login_error {
         let detail =
             format!("the replication account cannot log in, so no site could replicate from the new primary: {error}");
         found.push(Finding::blocks(Check::ReplicationLoginFails, detail).at(target));
@@ -85,11 +86,8 @@ pub fn findings(group: &Group, evidence: Evidence<'_>) -> Vec<Finding> {
 /// Checks that the failover would not silently weaken replication TLS (X-TLS-01). The source has no replication channel
 /// whose settings it could keep, so as a replica it gets the configured ones, which may be weaker than the target's
 /// current ones.
-pub fn replication_tls(
-    (source, target): (&SiteName, &SiteName),
-    now: Option<&ChannelTls>,
-    configured: &ChannelTls,
-) -> Option<Finding> {
+pub fn replication_tls(sites: SitePair<'_>, now: Option<&ChannelTls>, configured: &ChannelTls) -> Option<Finding> {
+    let SitePair { source, target } = sites;
     let lost = channel_tls::lost(now?, configured)?;
     let detail = format!(
         "this site would replicate from \"{target}\" with weaker TLS settings than \"{target}\" uses now: {lost}"

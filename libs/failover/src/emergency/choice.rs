@@ -274,12 +274,22 @@ fn most_complete<'a, 'b>(
         .ok_or(())
 }
 
+/// A candidate's sort key. The fields are compared in the order in which they are declared.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Preference {
+    rank: u8,
+    /// The index in `sitePriorities`.
+    priority: usize,
+    /// The index in `spec.sites`.
+    position: usize,
+}
+
 /// The sort key for equally complete candidates; the lowest wins.
 ///
 /// A primary that is merely read-only keeps its role, unless an emergency failover has just promoted it: then it could
 /// not keep the write lease, and would lose it repeatedly. A site that cannot apply its relay log, or whose last
 /// attempt failed, ranks last. Remaining ties are broken by `sitePriorities`, then by the order in the spec.
-fn preference(group: &Group, assessment: &Assessment<'_>) -> (u8, usize, usize) {
+fn preference(group: &Group, assessment: &Assessment<'_>) -> Preference {
     let (run, site) = (group.status.emergency.as_deref(), &assessment.site.site);
     let rank = match run {
         _ if assessment.cannot_apply() => 3,
@@ -291,17 +301,17 @@ fn preference(group: &Group, assessment: &Assessment<'_>) -> (u8, usize, usize) 
     };
     let preferred = group.spec.split_brain_policy.site_priorities.iter();
     let declared = group.spec.sites.iter();
-    (
+    Preference {
         rank,
-        preferred
+        priority: preferred
             .into_iter()
             .position(|name| name == site)
             .unwrap_or(usize::MAX),
-        declared
+        position: declared
             .into_iter()
             .position(|spec| spec.name == *site)
             .unwrap_or(usize::MAX),
-    )
+    }
 }
 
 /// Whether the previous emergency failover promoted this site shortly before `run` started. A planned failover does not

@@ -71,7 +71,8 @@ pub fn loss(
     group: &Group,
     detectors: &BTreeMap<SiteName, SiteDetector>,
     last: &LastPrimary,
-    (sight, lease): (&PrimarySight, LeaseSight),
+    sight: &PrimarySight,
+    lease: LeaseSight,
     lasting: Duration,
 ) -> Option<PrimaryLost> {
     if *sight != PrimarySight::NoPrimary || lasting < debounce(&group.spec) + REASSERT_GRACE_PERIOD {

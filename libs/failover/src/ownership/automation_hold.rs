@@ -156,6 +156,8 @@ fn condition(group: &Group, status: &mut GroupStatus, run_id: RunId, now: Timest
     });
 }
 
+/// The condition's message is the only record of which run was acknowledged. It is stored in the status and compared,
+/// so it must not change.
 fn acknowledged_message(run_id: &str) -> String {
     format!("the automation hold of planned failover run {run_id} was acknowledged")
 }

@@ -179,6 +179,7 @@ pub(super) fn published(group: &Group, run: &PlannedFailover, published: Publish
 }
 
 /// Returns the prefix of the `Publishing` message. Any label error follows it, and is copied to the final message.
+/// The prefix is read back from the status, which the previous release may have written, so it must not change.
 pub(super) fn publishing(run: &PlannedFailover) -> String {
     format!("publishing \"{}\"", run.target_site)
 }

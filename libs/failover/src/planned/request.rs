@@ -28,7 +28,7 @@ pub(super) fn requested(group: &Group, run_id: RunId, value: &str, now: Timestam
         return Verdict::nothing();
     }
     match PlannedFailoverRequest::parse(value) {
-        Ok(request) => after_earlier_runs(group, run_id, (value, &request), now)
+        Ok(request) => after_earlier_runs(group, run_id, value, &request, now)
             .unwrap_or_else(|| evaluate_request(group, run_id, &request, now)),
         Err(error) => rejected(
             RequestError::requested_site(value),
@@ -42,7 +42,8 @@ pub(super) fn requested(group: &Group, run_id: RunId, value: &str, now: Timestam
 fn after_earlier_runs(
     group: &Group,
     run_id: RunId,
-    (value, request): (&str, &PlannedFailoverRequest),
+    value: &str,
+    request: &PlannedFailoverRequest,
     now: Timestamp,
 ) -> Option<Verdict> {
     let again = Input::Requested {

@@ -208,7 +208,7 @@ pub fn judge(group: &Group, named: &Named, answers: &Answers) -> Result<ServerUu
                     fitness::annotations::pause_advice(group, &site.name)
                 )));
             }
-            Some(Err(error)) => return Err(unreachable(error.clone())),
+            Some(Err(error)) => return Err(unreachable(error.to_string())),
             None => return Err(unreachable("it was not probed".to_owned())),
         }
     }

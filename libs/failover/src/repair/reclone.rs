@@ -20,6 +20,8 @@
 //! distinguish this server from a writable one. Without that session, or with either variable `OFF`, the server is
 //! fenced like any other.
 
+mod error;
+
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState, ReclonePhase, RecoveryState};
 use bloodraven_types::fitness::SiteJob;
@@ -28,6 +30,8 @@ use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::reclone::{GIVEN_UP, RecloneConsent};
 use bloodraven_types::{Group, Reclone, RecloneRequest, ServerUuid, SiteName, Timestamp, annotation};
 
+use self::error::ConsentError;
+pub use self::error::SurveyError;
 use crate::checks::judge::{Answer, Answers};
 use crate::durability;
 use crate::fitness::{self, code};
@@ -127,7 +131,7 @@ pub fn judge(group: &Group, request: &RecloneRequest, owner: &str) -> Asked {
         ));
     }
     if let Err(problem) = check_consent(group, request) {
-        return Asked::Refuse(problem);
+        return Asked::Refuse(problem.to_string());
     }
     check_ownership(group, owner).unwrap_or(Asked::Begin)
 }
@@ -160,31 +164,31 @@ fn blocked_donor(group: &Group, primary: &SiteName, recipient: &SiteName) -> Opt
 
 /// Checks that the administrator has seen which data will be discarded. The request must quote a prefix of the
 /// divergent GTID set in the status or, if there is none, the name of the group.
-fn check_consent(group: &Group, request: &RecloneRequest) -> Result<(), String> {
+fn check_consent(group: &Group, request: &RecloneRequest) -> Result<(), ConsentError> {
     let site = &request.site;
     let status = group.status.sites.iter().find(|status| status.name == site.as_str());
     let divergent = status.and_then(|status| status.divergent_gtid.as_deref());
     match (&request.consent, divergent) {
         (RecloneConsent::GtidPrefix(prefix), Some(divergent)) if divergent.starts_with(prefix.as_str()) => Ok(()),
         (RecloneConsent::Group(name), None) if *name == group.key.name => Ok(()),
-        (RecloneConsent::GtidPrefix(prefix), Some(divergent)) => Err(format!(
-            "the errant GTID set of site \"{site}\" does not begin with {prefix:?}; use {site}:gtidPrefix={}",
-            gtid_prefix(divergent)
-        )),
-        (RecloneConsent::GtidPrefix(_), None) => Err(format!(
-            "site \"{site}\" has no known errant transactions; use {site}:confirm={}",
-            group.key.name
-        )),
-        (RecloneConsent::Group(_), Some(divergent)) => Err(format!(
-            "site \"{site}\" has errant transactions that would be lost: {}; to discard them, use \
-             {site}:gtidPrefix={}",
-            abbreviate(divergent),
-            gtid_prefix(divergent)
-        )),
-        (RecloneConsent::Group(name), None) => Err(format!(
-            "{name:?} is not the name of the group; use {site}:confirm={}",
-            group.key.name
-        )),
+        (RecloneConsent::GtidPrefix(prefix), Some(divergent)) => Err(ConsentError::WrongPrefix {
+            site: site.clone(),
+            given: prefix.clone(),
+            divergent: divergent.to_owned(),
+        }),
+        (RecloneConsent::GtidPrefix(_), None) => Err(ConsentError::NoErrantTransactions {
+            site: site.clone(),
+            group: group.key.name.clone(),
+        }),
+        (RecloneConsent::Group(_), Some(divergent)) => Err(ConsentError::ErrantTransactions {
+            site: site.clone(),
+            divergent: divergent.to_owned(),
+        }),
+        (RecloneConsent::Group(name), None) => Err(ConsentError::WrongGroup {
+            site: site.clone(),
+            given: name.clone(),
+            group: group.key.name.clone(),
+        }),
     }
 }
 
@@ -232,32 +236,39 @@ fn check_ownership(group: &Group, owner: &str) -> Option<Asked> {
 ///
 /// # Errors
 /// Returns the reason why the clone cannot start.
-pub fn survey(group: &Group, site: &SiteName, answers: &Answers) -> Result<Survey, String> {
+pub fn survey(group: &Group, site: &SiteName, answers: &Answers) -> Result<Survey, SurveyError> {
     let answer = |name: &SiteName| match answers.get(name) {
         Some(Ok(answer)) => Ok(answer),
-        Some(Err(error)) => Err(format!("site \"{name}\" is unreachable: {error}")),
-        None => Err(format!("site \"{name}\" was not probed")),
+        Some(Err(error)) => Err(SurveyError::Unreachable {
+            site: name.clone(),
+            error: error.clone(),
+        }),
+        None => Err(SurveyError::NotProbed(name.clone())),
     };
     let active = group.status.active_site.as_ref().filter(|active| *active != site);
-    let active = active.ok_or_else(|| format!("no site other than \"{site}\" is known to be the primary"))?;
+    let active = active.ok_or_else(|| SurveyError::NoOtherPrimary(site.clone()))?;
     let (recipient, primary) = (answer(site)?, answer(active)?);
     if !primary.serves_writes() {
-        return Err(format!("the primary \"{active}\" is not accepting writes"));
+        return Err(SurveyError::PrimaryNotWritable(active.clone()));
     }
     if recipient.is_writable() {
-        return Err(format!("site \"{site}\" is writable; it must be fenced first"));
+        return Err(SurveyError::RecipientWritable(site.clone()));
     }
     if recipient.server_uuid == primary.server_uuid {
-        return Err(format!("sites \"{site}\" and \"{active}\" are the same server"));
+        return Err(SurveyError::SameServer {
+            site: site.clone(),
+            primary: active.clone(),
+        });
     }
     let follower = answers.iter().find(|(name, answer)| {
         let answer = answer.as_ref().ok();
         **name != *site && answer.is_some_and(|answer| is_replicating_from(answer, recipient.server_uuid))
     });
     if let Some((follower, _)) = follower {
-        return Err(format!(
-            "site \"{follower}\" still replicates from \"{site}\"; if that replica is blocked too, reclone it first"
-        ));
+        return Err(SurveyError::HasReplica {
+            site: site.clone(),
+            replica: follower.clone(),
+        });
     }
     let primary_set = parse_executed(active, primary)?;
     let donors =
@@ -305,19 +316,23 @@ fn is_donor(answer: &ServerObservation, primary: ServerUuid, primary_set: &GtidS
         && own.is_ok_and(|own| own.is_empty())
 }
 
-fn parse_executed(site: &SiteName, answer: &ServerObservation) -> Result<GtidSet, String> {
+fn parse_executed(site: &SiteName, answer: &ServerObservation) -> Result<GtidSet, SurveyError> {
     let text = &answer.gtid_executed;
-    text.parse()
-        .map_err(|error| format!("cannot parse the executed GTID set of site \"{site}\": {error}"))
+    text.parse().map_err(|error| SurveyError::InvalidExecutedSet {
+        site: site.clone(),
+        error,
+    })
 }
 
 /// The transactions that a site has executed or only received. A reclone discards all of them (X-LAST-01).
-fn executed_or_received(site: &SiteName, answer: &ServerObservation) -> Result<GtidSet, String> {
+fn executed_or_received(site: &SiteName, answer: &ServerObservation) -> Result<GtidSet, SurveyError> {
     let mut all = parse_executed(site, answer)?;
     for channel in &answer.channels {
         let received = channel.retrieved_gtid_set.parse::<GtidSet>();
-        let received =
-            received.map_err(|error| format!("cannot parse the retrieved GTID set of site \"{site}\": {error}"))?;
+        let received = received.map_err(|error| SurveyError::InvalidRetrievedSet {
+            site: site.clone(),
+            error,
+        })?;
         all = all.union(&received);
     }
     Ok(all)
@@ -355,7 +370,7 @@ pub fn is_given_up(executed: &GtidSet) -> bool {
 pub fn progress(reclone: &Reclone, answer: &Answer) -> Progress {
     let answer = match answer {
         Ok(answer) => answer,
-        Err(error) => return Progress::Silent(error.clone()),
+        Err(error) => return Progress::Silent(error.to_string()),
     };
     if answer.server_uuid != reclone.server_uuid {
         return Progress::Replaced(answer.server_uuid);
@@ -385,7 +400,7 @@ pub fn has_no_data(group: &Group, site: &SiteName, executed: &GtidSet) -> bool {
 /// Explains that a site needs a reclone, or is being recloned, before it can be promoted. No request waits for that,
 /// because a clone can take hours (PF-ADM-15).
 pub fn awaited(group: &Group, site: &SiteName) -> Option<String> {
-    if let Some((_, _, detail)) = reclone_convergence(group, site) {
+    if let Some(ConvergenceObstacle { detail, .. }) = reclone_convergence(group, site) {
         return Some(format!("site \"{site}\" must finish its reclone first: {detail}"));
     }
     let asked = group.annotation(annotation::RECLONE_SITE);
@@ -401,44 +416,51 @@ pub fn awaited(group: &Group, site: &SiteName) -> Option<String> {
         .then(|| format!("site \"{site}\" needs a reclone: {why}"))
 }
 
+/// Why a site cannot be configured as a replica, as its status reports it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConvergenceObstacle {
+    /// Whether the site is waiting or blocked.
+    pub state: ConvergenceState,
+    /// The cause.
+    pub reason: ConvergenceReason,
+    /// The message for the administrator.
+    pub detail: String,
+}
+
 /// The reason why a site cannot be configured as a replica: its clone is running, a failed clone left it without data,
 /// or the primary's history shrank and replication would skip transactions.
-pub fn standing(group: &Group, site: &SiteName) -> Option<(ConvergenceState, ConvergenceReason, String)> {
+pub fn standing(group: &Group, site: &SiteName) -> Option<ConvergenceObstacle> {
     reclone_convergence(group, site).or_else(|| {
         let problem = fitness::find(&fitness::status_of(group, site)?.problems, code::SOURCE_HISTORY_SHRANK)?;
         // The status may not show yet that a reclone has replaced the data.
         let is_rejoining = live(group).is_some_and(|reclone| reclone.site == *site);
-        (!is_rejoining).then(|| {
-            (
-                ConvergenceState::Blocked,
-                ConvergenceReason::TransactionsPurged,
-                problem.message.clone(),
-            )
+        (!is_rejoining).then(|| ConvergenceObstacle {
+            state: ConvergenceState::Blocked,
+            reason: ConvergenceReason::TransactionsPurged,
+            detail: problem.message.clone(),
         })
     })
 }
 
-fn reclone_convergence(group: &Group, site: &SiteName) -> Option<(ConvergenceState, ConvergenceReason, String)> {
+fn reclone_convergence(group: &Group, site: &SiteName) -> Option<ConvergenceObstacle> {
     let reclone = group
         .status
         .reclone
         .as_deref()
         .filter(|reclone| reclone.site == *site)?;
     match reclone.phase {
-        ReclonePhase::Preparing | ReclonePhase::Cloning => Some((
-            ConvergenceState::Pending,
-            ConvergenceReason::Recloning,
-            reclone.message.clone(),
-        )),
+        ReclonePhase::Preparing | ReclonePhase::Cloning => Some(ConvergenceObstacle {
+            state: ConvergenceState::Pending,
+            reason: ConvergenceReason::Recloning,
+            detail: reclone.message.clone(),
+        }),
         ReclonePhase::Failed => {
             let status = group.status.sites.iter().find(|status| status.name == site.as_str());
             let executed = status.and_then(|status| status.gtid_executed.as_deref());
-            executed.is_some_and(str::is_empty).then(|| {
-                (
-                    ConvergenceState::Blocked,
-                    ConvergenceReason::RecloneFailed,
-                    format!("the site has no data because a reclone failed: {}", reclone.message),
-                )
+            executed.is_some_and(str::is_empty).then(|| ConvergenceObstacle {
+                state: ConvergenceState::Blocked,
+                reason: ConvergenceReason::RecloneFailed,
+                detail: format!("the site has no data because a reclone failed: {}", reclone.message),
             })
         }
         ReclonePhase::Rejoining | ReclonePhase::Succeeded => None,

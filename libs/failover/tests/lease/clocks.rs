@@ -52,7 +52,7 @@ fn last_write(speed: u64, held: &WriteLease, promised: Option<u64>) -> u64 {
 
 /// The earliest time at which a candidate may be made writable, if the lease was revoked at the start and the
 /// candidate's sidecar promised at `promised` and consented right afterwards.
-fn first_opening((waiter, peer): (u64, u64), held: &WriteLease, promised: Option<u64>) -> u64 {
+fn first_opening(waiter: u64, peer: u64, held: &WriteLease, promised: Option<u64>) -> u64 {
     let revoked = change::revoked(held);
     let epoch = revoked.epoch;
     let lease = WriteLease {
@@ -87,11 +87,11 @@ fn the_old_primary_stops_before_another_is_opened() {
         for promised in [None, Some(u64::from(seconds) * 500)] {
             let stops = SPEEDS.map(|speed| last_write(speed, &held, promised));
             let speeds = SPEEDS.into_iter().flat_map(|waiter| SPEEDS.map(|peer| (waiter, peer)));
-            for speeds in speeds {
-                let opens = first_opening(speeds, &held, promised);
+            for (waiter, peer) in speeds {
+                let opens = first_opening(waiter, peer, &held, promised);
                 assert!(
                     stops.iter().all(|stops| *stops <= opens),
-                    "{seconds} s, {promised:?}, {speeds:?}: {stops:?} {opens}"
+                    "{seconds} s, {promised:?}, {waiter}, {peer}: {stops:?} {opens}"
                 );
             }
         }

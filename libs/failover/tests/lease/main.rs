@@ -24,17 +24,25 @@ use bloodraven_types::{
 };
 use uuid::Uuid;
 
+/// A server: its site, and the number from which its UUID is made.
+#[derive(Clone, Copy)]
+struct Server {
+    site: &'static str,
+    number: u128,
+}
+
 /// The server whose sidecar is tested.
-const ME: (&str, u128) = ("iad", 1);
+const ME: Server = Server { site: "iad", number: 1 };
 /// Another candidate.
-const OTHER: (&str, u128) = ("pdx", 2);
+const OTHER: Server = Server { site: "pdx", number: 2 };
 
 /// The monotonic time `milliseconds` after the start.
 const fn at(milliseconds: u64) -> MonotonicTime {
     MonotonicTime::new(Duration::from_millis(milliseconds))
 }
 
-fn identity((site, number): (&str, u128)) -> HolderIdentity {
+fn identity(server: Server) -> HolderIdentity {
+    let Server { site, number } = server;
     HolderIdentity::new(SiteName::from(site), ServerUuid::new(Uuid::from_u128(number)))
 }
 
@@ -51,7 +59,7 @@ fn settings(seconds: u32) -> HolderSettings {
     }
 }
 
-fn lease(version: &str, epoch: u64, holder: (&str, u128)) -> WriteLease {
+fn lease(version: &str, epoch: u64, holder: Server) -> WriteLease {
     WriteLease {
         uid: ObjectUid::new("u"),
         version: ResourceVersion::new(version),

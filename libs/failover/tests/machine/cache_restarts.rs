@@ -2,6 +2,7 @@
 
 use bloodraven_failover::cache_topology::CacheProbe::{self, Gone, Loading};
 use bloodraven_failover::cache_topology::{CacheAction, CachePromotionCause, Pairing, pairing, sites_to_compare};
+use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::status::summary;
 use bloodraven_types::EventReason::{DragonflyReplicaUnprotected, DragonflySessionsLost, DragonflyStaleMasterDetected};
 use bloodraven_types::cache::CacheObstacleKind::{AtTarget, Lasting, Temporary};
@@ -153,7 +154,7 @@ fn obstacles_are_told_apart() {
     let judge = |caches: &Caches, source, target| {
         pairing(
             &caches.group,
-            (&site(source), &site(target)),
+            SitePair::new(&site(source), &site(target)),
             &caches.looks,
             caches.now(),
         )

@@ -1,5 +1,6 @@
 //! The pre-write gate and the progress of an interrupted promotion, evaluated from the servers' responses.
 
+use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::checks::judge::{
     Answers, Bound, GateRefusal, Peers, TargetState, gate, peers, promotable, target_state,
 };
@@ -23,7 +24,7 @@ fn judged(target: &ServerObservation, answers: &Answers, fenced_set: &str) -> Re
     let fenced = fenced_set.parse().unwrap();
     gate(
         &groups::orders(),
-        (&site(IAD), &site(PDX)),
+        SitePair::new(&site(IAD), &site(PDX)),
         bound(&fenced),
         target,
         answers,
@@ -203,7 +204,8 @@ fn a_target_of_another_role_is_refused() {
         let refused = promotable(&group, &site(PDX)).unwrap_err();
         assert_eq!(refused.reason, Reason::TargetNotPromotable);
         let fenced_set = facts::fenced_set().parse().unwrap();
-        let sites = (&site(IAD), &site(PDX));
+        let (source, target) = (site(IAD), site(PDX));
+        let sites = SitePair::new(&source, &target);
         let refused = gate(&group, sites, bound(&fenced_set), &detached(PDX), &Answers::default());
         assert_eq!(refused.unwrap_err().reason, Reason::TargetNotPromotable);
     }

@@ -1,6 +1,6 @@
 //! The re-assert: which site is named, and which live responses allow making it writable.
 
-use bloodraven_failover::checks::judge::Answers;
+use bloodraven_failover::checks::judge::{Answers, ProbeError};
 use bloodraven_failover::repair::reassert::{NotNow, judge, named, not_before};
 use bloodraven_failover::repair::{Named, NamedBy};
 use bloodraven_failover::status::summary::due;
@@ -277,7 +277,7 @@ fn no_answers_open_it_wrongly() {
         let mut answers = Answers::new();
         for spec in &group.spec.sites {
             let answer = if dice.once_in(12) {
-                Err("no answer".to_owned())
+                Err(ProbeError::Failed("no answer".to_owned()))
             } else {
                 let mut answer = servers::detached(spec.name.as_str());
                 answer.super_read_only = !dice.once_in(12);

@@ -1,9 +1,12 @@
 //! Recloning a site: which requests are accepted, which donor is used, and how a site without data is treated.
 
 use bloodraven_failover::Refusal;
+use bloodraven_failover::checks::judge::ProbeError;
 use bloodraven_failover::emergency::choose;
 use bloodraven_failover::planned::validate;
-use bloodraven_failover::repair::reclone::{Asked, Progress, begun, has_no_data, judge, progress, standing, survey};
+use bloodraven_failover::repair::reclone::{
+    Asked, Progress, SurveyError, begun, has_no_data, judge, progress, standing, survey,
+};
 use bloodraven_types::emergency::Surveyed;
 use bloodraven_types::enums::{ConvergenceReason, ReclonePhase, Unpromotable};
 use bloodraven_types::group::ClaimKind;
@@ -93,7 +96,7 @@ fn followers_are_copied_first() {
     assert_eq!(donors(&answers), [IAD]);
     servers::answer(&mut answers, PDX).super_read_only = false;
     let why = survey(&group, &site(PDX), &answers).unwrap_err();
-    assert!(why.contains("is writable"), "{why}");
+    assert!(matches!(why, SurveyError::RecipientWritable(_)), "{why}");
 }
 
 /// Transactions that the site only received are discarded too, so they are part of the set to confirm. spec: X-LAST-01
@@ -127,7 +130,7 @@ fn a_set_alone_is_no_copy() {
     assert_eq!(seen(&format!("{whole},{GIVEN_UP}:1"), None), Progress::Broken);
     assert_eq!(seen(&whole, None), Progress::Copied);
     assert!(matches!(
-        progress(reclone, &Err("gone".to_owned())),
+        progress(reclone, &Err(ProbeError::Failed("gone".to_owned()))),
         Progress::Silent(_)
     ));
 }
@@ -142,7 +145,7 @@ fn a_site_without_data_is_taken_for_none() {
     assert!(has_no_data(&group, &site(PDX), &whole));
     assert!(!has_no_data(&group, &site(FRA), &whole));
     assert!(has_no_data(&groups::orders(), &site(FRA), &given_up));
-    let reason = standing(&group, &site(PDX)).map(|(_, reason, _)| reason);
+    let reason = standing(&group, &site(PDX)).map(|obstacle| obstacle.reason);
     assert_eq!(reason, Some(ConvergenceReason::Recloning));
     assert_eq!(standing(&group, &site(FRA)), None);
 

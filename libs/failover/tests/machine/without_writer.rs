@@ -42,7 +42,8 @@ fn told(group: &Group, silent: &[&str], lease: LeaseSight, lasting: Duration) ->
         group,
         &looks(group, silent),
         &last,
-        (&PrimarySight::NoPrimary, lease),
+        &PrimarySight::NoPrimary,
+        lease,
         lasting,
     )
 }

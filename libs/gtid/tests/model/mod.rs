@@ -79,29 +79,24 @@ fn member() -> impl Strategy<Value = (Model, String)> {
                 return None;
             }
             let uuid = Uuid::from_u128(uuid);
-            let mut member = (Model::new(), spell_uuid(uuid, spelling));
-            append(&mut member, (uuid, None), &untagged, blank);
+            let (mut model, mut text) = (Model::new(), spell_uuid(uuid, spelling));
+            append(&mut model, &mut text, uuid, None, &untagged, blank);
             for (name, intervals) in tagged {
                 let name_text = if spelling == 0 {
                     name.to_owned()
                 } else {
                     name.to_uppercase()
                 };
-                member.1.push_str(&format!("{blank}:{blank}{name_text}"));
-                append(&mut member, (uuid, Some(tag(name))), &intervals, blank);
+                text.push_str(&format!("{blank}:{blank}{name_text}"));
+                append(&mut model, &mut text, uuid, Some(tag(name)), &intervals, blank);
             }
-            Some(member)
+            Some((model, text))
         },
     )
 }
 
 /// Adds the intervals of one source to a member's model and text.
-fn append(
-    (model, text): &mut (Model, String),
-    (uuid, tag): (Uuid, Option<Tag>),
-    intervals: &[(u64, u64)],
-    blank: &str,
-) {
+fn append(model: &mut Model, text: &mut String, uuid: Uuid, tag: Option<Tag>, intervals: &[(u64, u64)], blank: &str) {
     for &(start, end) in intervals {
         let (start, end) = (shifted(uuid, start), shifted(uuid, end));
         model.extend((start..=end).map(|number| (uuid, tag.clone(), number)));

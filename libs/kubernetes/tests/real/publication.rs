@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bloodraven_kubernetes::KubernetesPublication;
-use bloodraven_ports::{GroupStore, PodLabels, PodRole, Publication, stands};
+use bloodraven_ports::{GroupStore, PodLabels, PodRole, Publication, StaleDecision, stands};
 use bloodraven_types::SiteName;
 use futures::FutureExt as _;
 use serde_json::Value;
@@ -176,7 +176,7 @@ async fn an_old_decision_changes_no_record(cluster: &Cluster) {
     let publication = KubernetesPublication::new(cluster.client("bloodraven-publisher").await);
     let path = "/apis/externaldns.k8s.io/v1alpha1/namespaces/default/dnsendpoints/bloodraven-orders";
     let names = || cluster.raw(path)["spec"]["endpoints"][0]["targets"][0].clone();
-    let moved_on = || async { Err("the run has moved on".to_owned()) }.boxed();
+    let moved_on = || async { Err(StaleDecision::RunNotLive("the run has moved on".into())) }.boxed();
 
     assert!(publication.set_dns(&group, &"iad".into(), &stands).await.unwrap());
     let told = publication.set_dns(&group, &"pdx".into(), &moved_on).await.unwrap_err();
@@ -188,10 +188,10 @@ async fn an_old_decision_changes_no_record(cluster: &Cluster) {
     let overtaken = || {
         async {
             if asked.fetch_add(1, Ordering::Relaxed) > 0 {
-                return Err("the run has moved on".to_owned());
+                return Err(StaleDecision::RunNotLive("the run has moved on".into()));
             }
             let run = publication.set_dns(&group, &"pdx".into(), &stands).await;
-            run.map(drop).map_err(|error| error.to_string())
+            run.map(drop).map_err(|error| StaleDecision::RunNotLive(error.into()))
         }
         .boxed()
     };

@@ -93,7 +93,7 @@ const RIGHTS: &[(&str, &[(&str, &str)])] = &[
     ),
 ];
 
-async fn allowed(client: &Client, verb: &str, (group, resource, subresource): (&str, &str, &str)) -> bool {
+async fn allowed(client: &Client, verb: &str, group: &str, resource: &str, subresource: &str) -> bool {
     let attributes = ResourceAttributes {
         namespace: Some("default".to_owned()),
         verb: Some(verb.to_owned()),
@@ -121,14 +121,14 @@ async fn rights_are_exactly_those_listed() {
     for (binary, rights) in RIGHTS {
         let client = cluster.client(&format!("bloodraven-{binary}")).await;
         let mut found = BTreeSet::new();
-        for subject in SUBJECTS {
-            let name = if subject.2.is_empty() {
-                subject.1.to_owned()
+        for &(group, resource, subresource) in SUBJECTS {
+            let name = if subresource.is_empty() {
+                resource.to_owned()
             } else {
-                format!("{}/{}", subject.1, subject.2)
+                format!("{resource}/{subresource}")
             };
             for verb in VERBS {
-                if allowed(&client, verb, *subject).await {
+                if allowed(&client, verb, group, resource, subresource).await {
                     found.insert(format!("{verb} {name}"));
                 }
             }

@@ -167,7 +167,7 @@ impl MysqlTlsConfig {
         if self.mode.verifies() && self.ca_file.is_none() {
             report_missing_ca(section, self.mode, problems);
         }
-        validate_certificate(section, self.mode, (&self.cert_file, &self.key_file), problems);
+        validate_certificate(section, self.mode, &self.cert_file, &self.key_file, problems);
         for (name, file) in [
             ("ca-file", &self.ca_file),
             ("cert-file", &self.cert_file),
@@ -196,7 +196,7 @@ impl ReplicationTlsConfig {
                 "set mysql.replication-tls.mode = \"verify-identity\"",
             );
         }
-        validate_certificate(SECTION, channel.mode, (&self.cert_file, &self.key_file), problems);
+        validate_certificate(SECTION, channel.mode, &self.cert_file, &self.key_file, problems);
         for (name, file) in [
             ("ca-file", &self.ca_file),
             ("cert-file", &self.cert_file),
@@ -224,7 +224,8 @@ fn report_missing_ca(section: &str, mode: TlsMode, problems: &mut Problems) {
 fn validate_certificate(
     section: &str,
     mode: TlsMode,
-    (file, key): (&Option<PathBuf>, &Option<PathBuf>),
+    file: &Option<PathBuf>,
+    key: &Option<PathBuf>,
     problems: &mut Problems,
 ) {
     let name = format!("{section}.cert-file");

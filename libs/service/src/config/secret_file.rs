@@ -54,14 +54,25 @@ pub(super) fn read(path: &Path) -> Result<Secret, Unusable> {
 
 /// Decodes plain UTF-8, or names the encoding that PowerShell's `>` or Notepad produced. Otherwise their extra bytes
 /// would be sent to the server as part of the password. kubectl-bloodraven applies the same check to its files.
-fn decode_utf8(bytes: &[u8]) -> Result<&str, &'static str> {
+fn decode_utf8(bytes: &[u8]) -> Result<&str, EncodingError> {
     match (bytes, std::str::from_utf8(bytes)) {
-        ([0xff, 0xfe, ..] | [0xfe, 0xff, ..], _) => Err("is UTF-16 text"),
-        (_, Err(_)) => Err("is not UTF-8 text"),
-        (_, Ok(text)) if text.contains('\0') => Err("is UTF-16 text"),
-        (_, Ok(text)) if text.starts_with('\u{feff}') => Err("begins with a byte order mark"),
+        ([0xff, 0xfe, ..] | [0xfe, 0xff, ..], _) => Err(EncodingError::Utf16),
+        (_, Err(_)) => Err(EncodingError::NotUtf8),
+        (_, Ok(text)) if text.contains('\0') => Err(EncodingError::Utf16),
+        (_, Ok(text)) if text.starts_with('\u{feff}') => Err(EncodingError::ByteOrderMark),
         (_, Ok(text)) => Ok(text),
     }
+}
+
+/// How a file differs from plain UTF-8.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EncodingError {
+    #[error("is UTF-16 text")]
+    Utf16,
+    #[error("is not UTF-8 text")]
+    NotUtf8,
+    #[error("begins with a byte order mark")]
+    ByteOrderMark,
 }
 
 /// Why a secret file cannot be used.
@@ -72,7 +83,7 @@ pub(super) enum Unusable {
     Unreadable(std::io::Error),
     /// The file is not plain UTF-8.
     #[error("the file {0}")]
-    Encoded(&'static str),
+    Encoded(EncodingError),
     /// The file is empty.
     #[error("the file is empty")]
     Empty,

@@ -35,7 +35,7 @@ pub(crate) fn plan(dir: &Path, options: &LabOptions, credentials: Credentials) -
         if let Some(users) = authorization {
             state.make_nats_users(users)?;
         }
-        for (node, spec) in nats::plan(dir, options, (&state.credentials, authorization), &mut ports)? {
+        for (node, spec) in nats::plan(dir, options, &state.credentials, authorization, &mut ports)? {
             state.nats.push(node);
             state.processes.push(spec);
         }

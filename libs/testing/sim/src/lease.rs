@@ -74,7 +74,8 @@ impl WorldState {
     /// Sends a lease write. Returns its ticket, the time of its response, and whether the response arrives.
     fn send_lease(
         &mut self,
-        (goes, comes): (bool, bool),
+        goes: bool,
+        comes: bool,
         process: &'static str,
         over: Option<ResourceVersion>,
         content: LeaseContent,
@@ -164,9 +165,12 @@ impl LeaseStore for SimStore {
             return Ok(pretended);
         }
         let began = self.0.time.now();
-        let ways = self.ways();
+        let (goes, comes) = self.ways();
         let version = over.map(|over| over.version.clone());
-        let (ticket, reply_at, answered) = self.0.state().send_lease(ways, self.0.who(), version, content.clone());
+        let (ticket, reply_at, answered) =
+            self.0
+                .state()
+                .send_lease(goes, comes, self.0.who(), version, content.clone());
         self.0.time.sleep_until(reply_at.min(began + LEASE_TIMEOUT)).await;
         let outcome = ticket.and_then(|ticket| self.0.state().results.remove(&ticket));
         match outcome {

@@ -82,8 +82,8 @@ impl Publication for SimPublication {
             }
             state.published.dns_changes
         };
-        still().await.map_err(|detail| PublicationError {
-            detail,
+        still().await.map_err(|cause| PublicationError {
+            detail: cause.to_string(),
             ..failed("the DNS record", group)
         })?;
         let mut state = self.0.state();

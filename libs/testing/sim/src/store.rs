@@ -312,7 +312,13 @@ impl GroupStore for SimStore {
             .await
     }
 
-    async fn emit(&self, _: &Group, reason: EventReason, message: &str) {
+    async fn emit_with_outcome(
+        &self,
+        _: &Group,
+        reason: EventReason,
+        message: &str,
+        _: Option<bloodraven_types::Outcome>,
+    ) {
         self.0.state().note(|| Event::Emitted(reason, message.to_owned()));
     }
 }

@@ -97,6 +97,14 @@ impl From<&Report> for LedgerOutcome {
     }
 }
 
+/// The median, 90th percentile and longest write outage, in milliseconds.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Outages {
+    pub(crate) median: f64,
+    pub(crate) ninetieth: f64,
+    pub(crate) longest: f64,
+}
+
 impl Outcome {
     /// Fails unless every run succeeded and no acknowledged write or session was lost.
     pub(crate) fn verdict(&self) -> anyhow::Result<()> {
@@ -123,10 +131,14 @@ impl Outcome {
         Ok(())
     }
 
-    /// Median, 90th percentile and longest write outage, in milliseconds.
-    pub(crate) fn outages(&self) -> Option<(f64, f64, f64)> {
+    /// Summarises the runs' write outages. `None` if there was no run.
+    pub(crate) fn outages(&self) -> Option<Outages> {
         let outages = sorted(self.runs.iter().map(|run| run.write_outage_ms));
-        Some((percentile(&outages, 50)?, percentile(&outages, 90)?, *outages.last()?))
+        Some(Outages {
+            median: percentile(&outages, 50)?,
+            ninetieth: percentile(&outages, 90)?,
+            longest: *outages.last()?,
+        })
     }
 
     /// The median time that the cache added to a write outage, in milliseconds.
@@ -232,10 +244,21 @@ mod tests {
             .rev()
             .map(|number| run("Succeeded", f64::from(number)))
             .collect();
-        assert_eq!(outcome(twenty, Vec::new()).outages(), Some((10.0, 18.0, 20.0)));
+        assert_eq!(
+            outcome(twenty, Vec::new()).outages(),
+            Some(Outages {
+                median: 10.0,
+                ninetieth: 18.0,
+                longest: 20.0
+            })
+        );
         assert_eq!(
             outcome(vec![run("Succeeded", 7.0)], Vec::new()).outages(),
-            Some((7.0, 7.0, 7.0))
+            Some(Outages {
+                median: 7.0,
+                ninetieth: 7.0,
+                longest: 7.0
+            })
         );
         assert_eq!(outcome(Vec::new(), Vec::new()).outages(), None);
         assert_eq!(outcome(Vec::new(), Vec::new()).added_by_cache(), Some(900.0));

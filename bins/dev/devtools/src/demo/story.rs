@@ -3,7 +3,7 @@
 use bloodraven_stack::ledger_report::Report;
 use bloodraven_stack::{Drill, Stack, Timeline};
 
-use super::outcome::{Outcome, RunOutcome};
+use super::outcome::{Outages, Outcome, RunOutcome};
 
 /// Prints a section heading.
 pub(crate) fn heading(text: &str) {
@@ -46,7 +46,12 @@ pub(crate) fn verdict(outcome: &Outcome, report: &Report) {
             cache.engine, cache.keys_after, cache.lost, cache.client_errors_ms, cache.added_outage_ms
         );
     }
-    if let Some((median, ninetieth, longest)) = outcome.outages() {
+    if let Some(Outages {
+        median,
+        ninetieth,
+        longest,
+    }) = outcome.outages()
+    {
         let count = outcome.runs.len();
         println!("write outage of {count} runs: median {median:.1} ms, p90 {ninetieth:.1} ms, longest {longest:.1} ms");
         if let Some(added) = outcome.added_by_cache() {

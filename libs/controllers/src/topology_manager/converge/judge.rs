@@ -58,7 +58,11 @@ pub(super) async fn judge<D: Database, S: GroupStore, C: Clock>(
     } else {
         executed.union(&parse_gtid_set(site, &received(&replica))?)
     };
-    let (mut source, primary_uuid, reference) = read_primary_gtids(ctx, primary, &all).await?;
+    let PrimaryGtids {
+        session: mut source,
+        uuid: primary_uuid,
+        reference,
+    } = read_primary_gtids(ctx, primary, &all).await?;
     // The primary would use a GTID of its own a second time, and the replica would skip that transaction.
     let all = all.subtract(&harmless.subtract(&reference).without(primary_uuid.as_uuid()));
     let channel = replica.channels.first();
@@ -86,7 +90,7 @@ pub(super) async fn judge<D: Database, S: GroupStore, C: Clock>(
         Convergence::Done(ConvergenceState::Converged, _)
             if ctx
                 .copies
-                .lacks_data((&mut source, primary_uuid), (session, replica.server_uuid))
+                .lacks_data(&mut source, primary_uuid, session, replica.server_uuid)
                 .await? =>
         {
             Some(without_data(primary))
@@ -176,6 +180,14 @@ fn behind(primary: &SiteSpec, lost: &GtidSet, has_received_it: bool) -> Converge
     }
 }
 
+/// The primary's identity and transactions, with the session that read them.
+struct PrimaryGtids<S> {
+    session: S,
+    uuid: ServerUuid,
+    /// The set that a replica is compared with.
+    reference: GtidSet,
+}
+
 /// Reads the primary's executed GTID set for comparison with the replica's, and returns it with the session and the
 /// primary's UUID.
 ///
@@ -186,7 +198,7 @@ async fn read_primary_gtids<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     primary: &SiteSpec,
     replica: &GtidSet,
-) -> Result<(D::Session, ServerUuid, GtidSet), DatabaseError> {
+) -> Result<PrimaryGtids<D::Session>, DatabaseError> {
     let mut session = ctx.sessions.checked(&ServerAddress::administrative(primary)).await?;
     let (uuid, executed) = session.executed().await?;
     let mut reference = parse_gtid_set(&primary.name, &executed)?;
@@ -208,7 +220,11 @@ async fn read_primary_gtids<D: Database, S: GroupStore, C: Clock>(
             reference = reference.union(&ahead);
         }
     }
-    Ok((session, uuid, reference))
+    Ok(PrimaryGtids {
+        session,
+        uuid,
+        reference,
+    })
 }
 
 pub(super) fn parse_gtid_set(site: &SiteName, text: &str) -> Result<GtidSet, DatabaseError> {

@@ -64,7 +64,7 @@ fn a_question_is_answered_before_news() {
         waiting: Arc::clone(&waiting),
     };
     let (seen, updates) = (watch::channel(PrimarySight::Undecided).0, watch::channel(None).0);
-    let topology = Topology::new(context(&world), (group, &first), (seen, updates));
+    let topology = Topology::new(context(&world), group, &first, seen, updates);
     let presence = ready(Some(asked)).boxed();
     world
         .run(topology.run(news, presence, CancellationToken::new()))
@@ -79,7 +79,7 @@ fn status_after(changes: [fn(&mut Server); 2], news: Option<SiteChange>) -> Vec<
     let first = Arc::new(world.group());
     let (_sender, group) = watch::channel(Arc::clone(&first));
     let (seen, updates) = (watch::channel(PrimarySight::Undecided).0, watch::channel(None).0);
-    let mut topology = Topology::new(context(&world), (group, &first), (seen, updates));
+    let mut topology = Topology::new(context(&world), group, &first, seen, updates);
     for (site, change) in [TARGET, PEER].into_iter().zip(changes) {
         world.state().change(site, change);
         let ctx = topology.ctx.clone();
@@ -135,7 +135,7 @@ fn a_former_primary_proves_no_loss() {
     let first = Arc::new(world.group());
     let (_sender, group) = watch::channel(Arc::clone(&first));
     let (seen, updates) = (watch::channel(PrimarySight::Undecided).0, watch::channel(None).0);
-    let mut topology = Topology::new(context(&world), (group, &first), (seen, updates));
+    let mut topology = Topology::new(context(&world), group, &first, seen, updates);
     for site in &first.spec.sites {
         let ctx = topology.ctx.clone();
         for _ in 0..2 {
@@ -190,7 +190,7 @@ fn what_stands_is_told() {
     let first = Arc::new(world.group());
     let (_sender, group) = watch::channel(Arc::clone(&first));
     let (seen, updates) = (watch::channel(PrimarySight::Undecided).0, watch::channel(None).0);
-    let mut topology = Topology::new(context, (group, &first), (seen, updates));
+    let mut topology = Topology::new(context, group, &first, seen, updates);
 
     topology.report_runs(&first);
     let idle = [
@@ -278,7 +278,7 @@ fn a_replaced_primary_is_not_lost_a_second_time() {
         .insert(EMERGENCY_WITHOUT_LEASE.to_owned(), "true".to_owned());
     let (_sender, watched) = watch::channel(Arc::new(group.clone()));
     let (seen, updates) = (watch::channel(PrimarySight::Undecided).0, watch::channel(None).0);
-    let mut topology = Topology::new(context(&world), (watched, &group), (seen, updates));
+    let mut topology = Topology::new(context(&world), watched, &group, seen, updates);
     for site in &group.spec.sites {
         let look = match site.name.as_str() {
             SOURCE => Look::Silent("refused".to_owned()),

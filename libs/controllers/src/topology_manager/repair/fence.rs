@@ -72,7 +72,8 @@ pub async fn fence_second_writer<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
     owner: &str,
-    (resolution, site): (&Resolution, &SiteName),
+    resolution: &Resolution,
+    site: &SiteName,
 ) -> Result<SessionsEnded, Blocked> {
     let group = ctx.store.get(key).await?;
     let taken = take(ctx, &group, owner, site, |status| status).await?;
@@ -112,7 +113,7 @@ async fn second_writer<D: Database, S: GroupStore, C: Clock>(
         Ok(answer) if answer.server_uuid == server => return Err(one_server(site, &keep.name, server)),
         Ok(answer) if answer.serves_writes() => {}
         Ok(_) => return Err(Blocked::Other(format!("\"{}\" no longer accepts writes", keep.name))),
-        Err(error) => return Err(Blocked::Other(error)),
+        Err(error) => return Err(Blocked::Other(error.to_string())),
     }
     let group = taken.read(ctx).await?;
     set_fence(ctx, &mut session, &group, site).await?;

@@ -23,6 +23,7 @@ use bloodraven_types::{ConfigDuration, Epoch, Group, GroupKey, SiteName};
 pub use fence::{SessionsEnded, fence_foreign, fence_second_writer};
 pub use reassert::reassert;
 
+use crate::common::lease::GrantError;
 use crate::common::step_context::StepContext;
 
 /// How long the claim lasts if the process that took it dies. Far longer than any repair step.
@@ -51,6 +52,12 @@ pub enum Blocked {
     /// Any other reason.
     #[error("{0}")]
     Other(String),
+}
+
+impl From<GrantError> for Blocked {
+    fn from(error: GrantError) -> Self {
+        Self::Other(error.to_string())
+    }
 }
 
 /// The group's claim, held by this owner for one site.

@@ -108,14 +108,12 @@ async fn make_writable<D: Database, S: GroupStore, C: Clock>(
         )));
     }
     let holder = HolderIdentity::new(named.site.clone(), server);
-    let window = lease::give((&ctx.store, &ctx.clock), &group, lease, &holder)
-        .await
-        .map_err(Blocked::Other)?;
+    let window = lease::give(&ctx.store, &ctx.clock, &group, lease, &holder).await?;
     if let Some(newer) = probe::refresh_if_stale(ctx, &group, &except, began).await {
         answers.extend(newer);
         rule::judge(&group, named, &answers)?;
     }
-    window.check(&ctx.clock).map_err(Blocked::Other)?;
+    window.check(&ctx.clock)?;
     tracing::warn!(group = %group.key, site = %named.site, by = ?named.by, "re-asserting fenced promoted primary");
     *sent = true;
     role::open_for_writes(&mut session, &group.spec).await?;

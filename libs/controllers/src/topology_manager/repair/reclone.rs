@@ -14,7 +14,7 @@ mod begin;
 mod copy;
 mod ending;
 
-use bloodraven_failover::repair::reclone::{self as rule, Progress, Survey};
+use bloodraven_failover::repair::reclone::{self as rule, Progress, Survey, SurveyError};
 use bloodraven_failover::status::roles::published_primary;
 use bloodraven_ports::{Clock, Database, GroupStore};
 use bloodraven_types::enums::ReclonePhase;
@@ -56,7 +56,7 @@ pub async fn advance<D: Database, S: GroupStore, C: Clock>(
     };
     let Some(site) = group.site(&reclone.site) else {
         let message = "the site is no longer in spec.sites".to_owned();
-        return end(ctx, &group, reclone, (ReclonePhase::Failed, message)).await;
+        return end(ctx, &group, reclone, ReclonePhase::Failed, message).await;
     };
     // An emergency failover can promote the site before or after the clone, and a primary is never touched. The status
     // cannot be stale here: a reclone starts while another site is the primary, with a write that fails if that has
@@ -132,7 +132,7 @@ async fn survey_sites<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteName,
-) -> Result<Survey, String> {
+) -> Result<Survey, SurveyError> {
     let mut answers = probe::sites(ctx, group, &[]).await;
     if let Some(primary) = group.status.active_site.as_ref().and_then(|active| group.site(active)) {
         answers.insert(primary.name.clone(), probe::one(ctx, primary).await);

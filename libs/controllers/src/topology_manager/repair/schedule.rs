@@ -51,6 +51,7 @@ pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
         session.release_authority().await?;
     }
     let firing = rule::firing(&session.scheduled_events().await?);
+    // Entries are stored in the status as `<name>: <reason>`, also by the previous release.
     let fires = |one: &String| {
         one.split_once(": ")
             .is_some_and(|(name, _)| firing.iter().any(|firing| firing == name))

@@ -39,6 +39,17 @@ pub enum ServerProbeError {
     Refused(String),
 }
 
+/// Why the self-test's dry-run write failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DryRunError {
+    /// The state directory is not writable. Contains the operating system's message.
+    #[error("cannot persist promises: {0}")]
+    Disk(String),
+    /// The API server did not accept the write. Contains the client's message.
+    #[error("the lease cannot be written: {0}")]
+    Lease(String),
+}
+
 /// An input to the sidecar's state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
@@ -58,7 +69,7 @@ pub enum Event {
     /// server did not respond.
     GuardTold(Option<bool>),
     /// The result of a dry-run write of the lease.
-    Rehearsed(Result<(), String>),
+    Rehearsed(Result<(), DryRunError>),
     /// The privileges that the account lacks.
     Privileges(Vec<&'static str>),
     /// The state file now records that applications are admitted again.

@@ -20,7 +20,7 @@ use std::time::Duration;
 use bloodraven_types::lease::{SidecarAnswer, SidecarRequest, SidecarStatus};
 use bloodraven_types::{LeaseDuration, LeaseEpoch, MonotonicTime, SiteName, WriteLease};
 
-pub use messages::{Event, GuardProbe, Notice, ServerProbe, ServerProbeError, Work};
+pub use messages::{DryRunError, Event, GuardProbe, Notice, ServerProbe, ServerProbeError, Work};
 pub use settings::SiteSettings;
 
 use self::epochs::Epochs;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bloodraven_types::MonotonicTime;
 
-use super::messages::ServerProbeError;
+use super::messages::{DryRunError, ServerProbeError};
 use crate::lease::{FenceCause, GuardTimeout, Holder, ServerState};
 
 /// The interval between dry-run writes of the lease after one has succeeded.
@@ -17,7 +17,7 @@ pub(super) const DRY_RUN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub(super) struct SelfTest {
     /// The result of the last dry-run write, or `None` before the first one.
-    pub(super) rehearsed: Option<Result<(), String>>,
+    pub(super) rehearsed: Option<Result<(), DryRunError>>,
     /// The privileges that the account lacks, or `None` before the first check.
     pub(super) missing_privileges: Option<Vec<&'static str>>,
     /// Whether the guard's lock was held at the last attempt.
@@ -38,7 +38,7 @@ impl SelfTest {
         };
         match &self.rehearsed {
             None => problems.push("the dry-run write of the lease has not completed yet".to_owned()),
-            Some(Err(error)) => problems.push(error.clone()),
+            Some(Err(error)) => problems.push(error.to_string()),
             Some(Ok(())) => {}
         }
         match &self.missing_privileges {

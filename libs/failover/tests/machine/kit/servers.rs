@@ -1,6 +1,6 @@
 //! Server responses of a healthy group, for the checks that use live evidence.
 
-use bloodraven_failover::checks::judge::Answers;
+use bloodraven_failover::checks::judge::{Answers, ProbeError};
 use bloodraven_types::emergency::{Consent, SurveyAnswer, SurveyedSite};
 use bloodraven_types::observation::{Channel, GtidMode, ServerObservation};
 use bloodraven_types::{ConfigDuration, SiteRole};
@@ -80,7 +80,7 @@ pub(crate) fn answer<'a>(answers: &'a mut Answers, name: &str) -> &'a mut Server
 
 /// Makes a site unreachable.
 pub(crate) fn silence(answers: &mut Answers, name: &str) {
-    answers.insert(site(name), Err("connection refused".to_owned()));
+    answers.insert(site(name), Err(ProbeError::Failed("connection refused".to_owned())));
 }
 
 /// A site's survey response in an emergency failover. A candidate's sidecar consents.

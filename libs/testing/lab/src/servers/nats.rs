@@ -25,7 +25,8 @@ const LOGIN_TIMEOUT: &str = "authorization { timeout: 60,";
 pub(crate) fn plan(
     lab_dir: &Path,
     options: &LabOptions,
-    users: (&Credentials, Option<&str>),
+    credentials: &Credentials,
+    authorization: Option<&str>,
     ports: &mut PortPlan,
 ) -> Result<Vec<(NatsNode, ProcessSpec)>, LabError> {
     let program = nats_server()?;
@@ -53,7 +54,7 @@ pub(crate) fn plan(
         let dir = lab_dir.join(name.to_string());
         files::create_private_dir(&dir).map_err(|source| LabError::io("create", &dir, source))?;
         let config = dir.join(CONFIG_FILE);
-        let text = configuration(&node, &options.name, &dir, &routes) + &accounts(users);
+        let text = configuration(&node, &options.name, &dir, &routes) + &accounts(credentials, authorization);
         files::write_private(&config, text.as_bytes())?;
         let listening = [
             ("client".to_owned(), node.address()),
@@ -121,7 +122,7 @@ fn configuration(node: &NatsNode, lab_name: &str, dir: &Path, routes: &[String])
 }
 
 /// The account configuration: either the controllers' account, or an `authorization` block and its passwords.
-fn accounts((credentials, authorization): (&Credentials, Option<&str>)) -> String {
+fn accounts(credentials: &Credentials, authorization: Option<&str>) -> String {
     let user = |account: &crate::state::Account| {
         format!("{{ user: \"{}\", password: \"{}\" }}", account.user, account.password)
     };

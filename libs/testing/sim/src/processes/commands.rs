@@ -43,7 +43,7 @@ pub(super) async fn serve<W: Work>(role: ProcessContext, inbox: Inbox, work: W) 
                 about,
                 attempt,
                 command,
-            } => CommandInput::command(about, command, (attempt, !redelivered), receipt),
+            } => CommandInput::command(about, command, attempt, !redelivered, receipt),
             Body::Fact(..) | Body::Changed(_) => return None,
         };
         match mailboxes.post(&route, input) {
@@ -53,7 +53,7 @@ pub(super) async fn serve<W: Work>(role: ProcessContext, inbox: Inbox, work: W) 
     };
     let opened = deliveries(&inbox).map(post).filter_map(ready);
     opened
-        .for_each_concurrent(None, |heard| commands::serve((&work, &bus), heard, &|_, _| {}))
+        .for_each_concurrent(None, |heard| commands::serve(&work, &bus, heard, &|_, _| {}))
         .await;
 }
 
@@ -74,8 +74,8 @@ impl World {
     }
 
     /// Builds the topology manager's command executor, which shares state with the other tasks of that process.
-    pub(super) fn topology_manager(&self, shared: (Steps, LatestProbes)) -> SimTopologyManager {
-        TopologyManager::new(self.step_context(), (self.bus(), self.sidecars()), shared)
+    pub(super) fn topology_manager(&self, steps: Steps, latest_probes: LatestProbes) -> SimTopologyManager {
+        TopologyManager::new(self.step_context(), self.bus(), self.sidecars(), steps, latest_probes)
     }
 
     pub(super) fn publisher(&self) -> Publisher<SimStore, SimPublication, SimClock> {
@@ -106,7 +106,13 @@ pub async fn perform(
             bus: world.bus(),
         },
         Promoter::new(ctx.clone()),
-        TopologyManager::new(ctx, (world.bus(), world.sidecars()), Default::default()),
+        TopologyManager::new(
+            ctx,
+            world.bus(),
+            world.sidecars(),
+            Steps::default(),
+            LatestProbes::default(),
+        ),
         world.publisher(),
     );
     let performed = [

@@ -87,7 +87,7 @@ impl Processes {
         // One process both manages the group and, in the role `commanded`, executes commands.
         let manager = processes.role(TOPOLOGY_MANAGER);
         processes.add_watcher(manager, commands, move |role, commands, changes| {
-            Box::pin(topology::serve((role, changes), (commanded.clone(), commands)))
+            Box::pin(topology::serve(role, changes, commanded.clone(), commands))
         });
         processes.add_subscriber(LABELS, Subscription::Changes, |role, inbox| {
             Box::pin(labels::follow(role, inbox))

@@ -1,5 +1,6 @@
 //! A site's sidecar: the production loop with a simulated server and disk, and its mutants.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,7 +80,7 @@ pub(super) async fn run_sidecar(role: ProcessContext, site: SiteName) {
         report: Arc::clone(&report),
         error_log: ErrorLog::default(),
     };
-    let specs = specs((world.store(), world.clock()), world.key(), site.clone(), true);
+    let specs = specs(world.store(), world.clock(), world.key(), site.clone(), true);
     let questions = unfold(queue, |queue| async { Some((queue.next().await, queue)) });
     let clock = world.clock();
     let works = MutantWorkRunner {
@@ -87,7 +88,7 @@ pub(super) async fn run_sidecar(role: ProcessContext, site: SiteName) {
         world,
         site: site.clone(),
     };
-    SidecarLoop::new((works, clock), site, left, report, || None)
+    SidecarLoop::new(works, clock, site, left, report, || None)
         .live(questions, specs)
         .await;
 }
@@ -175,7 +176,7 @@ fn apply_mutant(state: &WorldState, site: &SiteName, sent: MonotonicTime, mut ev
 }
 
 impl Disk for SimDisk {
-    async fn keep(&self, mut record: PromiseRecord) -> Result<(), String> {
+    async fn keep(&self, mut record: PromiseRecord) -> io::Result<()> {
         self.world.time.sleep(DISK_LATENCY).await;
         let mut state = self.world.state();
         let consented = record.consented;
@@ -192,7 +193,7 @@ impl Disk for SimDisk {
         Ok(())
     }
 
-    async fn note_closed(&self, closed: bool) -> Result<(), String> {
+    async fn note_closed(&self, closed: bool) -> io::Result<()> {
         let mut state = self.world.state();
         state.disks.entry(self.site.clone()).or_default().shut_out = closed;
         if !closed {
@@ -201,11 +202,11 @@ impl Disk for SimDisk {
         Ok(())
     }
 
-    fn test(&self) -> impl Future<Output = Result<(), String>> + Send {
+    fn test(&self) -> impl Future<Output = io::Result<()>> + Send {
         std::future::ready(Ok(()))
     }
 
-    async fn note_semi_sync(&self) -> Result<(), String> {
+    async fn note_semi_sync(&self) -> io::Result<()> {
         self.world.state().semi_sync_left.insert(self.site.clone());
         Ok(())
     }

@@ -33,29 +33,27 @@ impl Presence for PresenceAnswers {
 
 /// Runs the process until it exits: the group's tasks, and the command executor, which checks commands against those
 /// tasks' probes and actions.
-pub(super) async fn serve(
-    (mut role, changes): (ProcessContext, Inbox),
-    (commanded, commands): (ProcessContext, Inbox),
-) {
+pub(super) async fn serve(mut role: ProcessContext, changes: Inbox, commanded: ProcessContext, commands: Inbox) {
     let world = role.world.clone();
-    let shared = (Steps::default(), LatestProbes::default());
+    let (steps, latest_probes) = (Steps::default(), LatestProbes::default());
     let believes = world.state().has_mutant(Mutant::ToldLossBelieved);
-    let latest_probes = if believes {
+    let checked_against = if believes {
         LatestProbes::default()
     } else {
-        shared.1.clone()
+        latest_probes.clone()
     };
-    let work = commanded.world.topology_manager((shared.0.clone(), latest_probes));
+    let work = commanded.world.topology_manager(steps.clone(), checked_against);
     let owner = format!("topology-manager-{}", role.random.next());
     let tasks = look_after(news(&world, changes), can_keep_tasks, |feed| {
-        begin(&mut role, &shared, &owner, feed)
+        begin(&mut role, &steps, &latest_probes, &owner, feed)
     });
     futures::join!(tasks, commands::serve(commanded, commands, work));
 }
 
 fn begin(
     role: &mut ProcessContext,
-    (steps, latest_probes): &(Steps, LatestProbes),
+    steps: &Steps,
+    latest_probes: &LatestProbes,
     owner: &str,
     feed: &mut GroupFeed,
 ) -> Vec<BoxFuture<'static, ()>> {
@@ -78,7 +76,7 @@ fn begin(
     let (seen, told) = watch::channel(PrimarySight::Undecided);
     let presence = async { Some(PresenceAnswers) }.boxed();
     let generation = steps.generation(&feed.latest().key);
-    let begun = group::tasks(context, || feed.subscribe(), generation, (presence, seen));
+    let begun = group::tasks(context, || feed.subscribe(), generation, presence, seen);
     let acts = |name: &str| {
         ["follower", "repairs", "reclones", "events"]
             .iter()

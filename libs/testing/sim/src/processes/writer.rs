@@ -137,14 +137,10 @@ pub(super) async fn run(role: ProcessContext, inbox: Inbox) {
         .chain(deliveries(&inbox).map(input).filter_map(ready))
         .filter_map(|input| ready(router.post(world.key(), input, world.time.now())))
         .for_each_concurrent(None, |inputs| {
-            GroupRecords::new(
-                (world.store(), world.bus(), world.clock()),
-                inputs.key,
-                world.listener(),
-            )
-            .with_pending_facts(inputs.pending)
-            .with_site_prober(world.looks())
-            .run(inputs.mailbox, &|_, _| {})
+            GroupRecords::new(world.store(), world.bus(), world.clock(), inputs.key, world.listener())
+                .with_pending_facts(inputs.pending)
+                .with_site_prober(world.looks())
+                .run(inputs.mailbox, &|_, _| {})
         })
         .await;
 }

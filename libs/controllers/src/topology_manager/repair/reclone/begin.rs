@@ -57,12 +57,12 @@ pub async fn begin<D: Database, S: GroupStore, C: Clock>(
             );
             return refuse(&why).await;
         }
-        Err(why) => return refuse(&why).await,
+        Err(error) => return refuse(&error.to_string()).await,
     };
     let mut group = remove_request(ctx, &group).await?;
     let begun = rule::begun(&request, &survey, ctx.clock.now());
     let message = request_message(&begun);
-    if let Err(error) = put_on_record(ctx, &mut group, owner, (&request, &begun)).await {
+    if let Err(error) = put_on_record(ctx, &mut group, owner, &request, &begun).await {
         let message = format!(
             "the reclone of site \"{}\" did not start: {error}; request it again",
             request.site
@@ -81,7 +81,8 @@ async fn put_on_record<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &mut Group,
     owner: &str,
-    (request, begun): (&RecloneRequest, &Reclone),
+    request: &RecloneRequest,
+    begun: &Reclone,
 ) -> Result<(), Blocked> {
     let mut conflicts = 0;
     loop {

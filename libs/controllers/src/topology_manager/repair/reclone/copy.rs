@@ -43,7 +43,8 @@ async fn copy<D: Database, S: GroupStore, C: Clock>(
         // The process that prepared the site for a clone may have exited before the clone started.
         fence_again(&mut ctx.sessions.checked(&address).await?).await;
     }
-    let survey = survey_sites(ctx, &group, &reclone.site).await.map_err(Blocked::Other)?;
+    let survey = survey_sites(ctx, &group, &reclone.site).await;
+    let survey = survey.map_err(|error| Blocked::Other(error.to_string()))?;
     if survey.server_uuid != reclone.server_uuid {
         return Err(Blocked::Other(format!(
             "the site is now a different server ({})",
@@ -80,7 +81,7 @@ async fn copy<D: Database, S: GroupStore, C: Clock>(
         donor: Some(donor),
         ..reclone.clone()
     };
-    let sent = start_clone(ctx, taken, &mut session, (begun, &source)).await;
+    let sent = start_clone(ctx, taken, &mut session, begun, &source).await;
     if sent.is_err() {
         fence_again(&mut session).await;
     }
@@ -92,7 +93,8 @@ async fn start_clone<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     taken: &Taken<'_>,
     session: &mut D::Session,
-    (begun, source): (Reclone, &ReplicationSource),
+    begun: Reclone,
+    source: &ReplicationSource,
 ) -> Result<(), Blocked> {
     session.shut_for_clone().await?;
     let seen = session.observe().await?;

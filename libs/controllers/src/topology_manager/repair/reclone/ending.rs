@@ -25,7 +25,7 @@ pub(super) async fn promoted<D: Database, S: GroupStore, C: Clock>(
         ReclonePhase::Cloning => rule::progress(&reclone, &probe::one(ctx, site).await) == Progress::Copied,
         ReclonePhase::Preparing | ReclonePhase::Succeeded | ReclonePhase::Failed => false,
     };
-    let result = if has_copy {
+    let (phase, message) = if has_copy {
         let message = format!(
             "site \"{}\" was cloned from \"{}\" and is the primary",
             site.name,
@@ -36,7 +36,7 @@ pub(super) async fn promoted<D: Database, S: GroupStore, C: Clock>(
         let message = "the site has become the primary, and a primary is never recloned".to_owned();
         (ReclonePhase::Failed, message)
     };
-    end(ctx, group, reclone, result).await
+    end(ctx, group, reclone, phase, message).await
 }
 
 fn donor_of(reclone: &Reclone) -> &str {
@@ -73,7 +73,7 @@ pub(super) async fn rejoin<D: Database, S: GroupStore, C: Clock>(
         reclone.site,
         donor_of(&reclone)
     );
-    end(ctx, group, reclone, (ReclonePhase::Succeeded, message)).await
+    end(ctx, group, reclone, ReclonePhase::Succeeded, message).await
 }
 
 /// Fails the reclone: cancels a running clone and leaves the site fenced. This takes the claim, because a run may be
@@ -86,19 +86,18 @@ pub(super) async fn give_up<D: Database, S: GroupStore, C: Clock>(
     reclone: Reclone,
     why: &str,
 ) -> Result<Advanced, Blocked> {
-    let failed = (ReclonePhase::Failed, why.to_owned());
     let taken = match take(ctx, group, owner, &reclone.site, |status| status).await {
         Ok(taken) => taken,
         Err(Blocked::Owned(Claim::Held { .. })) => {
             cancel_clone(ctx, group, &reclone).await?;
-            return end(ctx, group, reclone, failed).await;
+            return end(ctx, group, reclone, ReclonePhase::Failed, why.to_owned()).await;
         }
         Err(blocked) => return Err(blocked),
     };
     let ended = async {
         cancel_clone(ctx, group, &reclone).await?;
         let group = taken.read(ctx).await?;
-        end(ctx, &group, reclone, failed).await
+        end(ctx, &group, reclone, ReclonePhase::Failed, why.to_owned()).await
     };
     let ended = ended.await;
     taken.release(ctx, |_| {}).await;
@@ -135,7 +134,8 @@ pub(super) async fn end<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     reclone: Reclone,
-    (phase, message): (ReclonePhase, String),
+    phase: ReclonePhase,
+    message: String,
 ) -> Result<Advanced, Blocked> {
     let site = reclone.site.clone();
     let ended = Reclone {

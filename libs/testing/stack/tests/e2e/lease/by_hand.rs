@@ -18,7 +18,7 @@ async fn the_former_holder_stays_open() {
         .unwrap();
     is_released(&stack).await;
     as_root(&stack, FIRST, &[OPEN]).await.unwrap();
-    stays(&stack, FIRST, (false, false), LEASE + Duration::from_secs(2)).await;
+    stays(&stack, FIRST, false, false, LEASE + Duration::from_secs(2)).await;
     let (holder, state) = lease(&stack).await;
     assert_eq!(state, "Held");
     assert!(holder.is_some_and(|holder| holder.starts_with("iad/")));

@@ -60,13 +60,13 @@ async fn is_fenced(stack: &Stack, site: &str) -> (bool, bool) {
     row.unwrap()
 }
 
-/// Asserts repeatedly, for `time`, that the site's `super_read_only` and `offline_mode` equal `fence`.
-async fn stays(stack: &Stack, site: &str, fence: (bool, bool), time: Duration) {
+/// Asserts repeatedly, for `time`, that the site's `super_read_only` and `offline_mode` have the given values.
+async fn stays(stack: &Stack, site: &str, super_read_only: bool, offline_mode: bool, time: Duration) {
     let began = Instant::now();
     while began.elapsed() < time {
         assert_eq!(
             is_fenced(stack, site).await,
-            fence,
+            (super_read_only, offline_mode),
             "{site} after {:?}",
             began.elapsed()
         );
@@ -110,7 +110,7 @@ async fn a_killed_sidecar_fences_its_server() {
     let writer = Writer::start(&stack, FIRST).await;
     holds(&stack).await;
     // By then the guard's event has been reported twice.
-    stays(&stack, FIRST, (false, false), Duration::from_secs(3)).await;
+    stays(&stack, FIRST, false, false, Duration::from_secs(3)).await;
     let killed = Instant::now();
     stack.kill_sidecar(FIRST).await.unwrap();
     let last = writer.stopped_within(Duration::from_secs(20)).await;
@@ -166,7 +166,7 @@ async fn a_killed_server_gives_its_lease_back() {
     drop(writer);
     // mysqld starts read-only, and the sidecar does not change that.
     stack.lab().start(&ProcessName::mysql(FIRST)).await.unwrap();
-    stays(&stack, FIRST, (true, false), Duration::from_secs(3)).await;
+    stays(&stack, FIRST, true, false, Duration::from_secs(3)).await;
     stack.down().await.unwrap();
 }
 
@@ -178,7 +178,7 @@ async fn the_failsafe_needs_every_candidate() {
     let writer = Writer::start(&stack, FIRST).await;
     holds(&stack).await;
     // Sidecars without a record of earlier promises make none for the length of a lease.
-    stays(&stack, FIRST, (false, false), LEASE + Duration::from_secs(1)).await;
+    stays(&stack, FIRST, false, false, LEASE + Duration::from_secs(1)).await;
     let stopped = Instant::now();
     stack.lab().pause(&ProcessName::KubeApiserver).await.unwrap();
     while stopped.elapsed() < Duration::from_secs(60) {
@@ -228,7 +228,7 @@ async fn the_lease_goes_with_the_role(stack: &Stack) {
         });
         moved.await.unwrap();
         // Long enough for an unrenewed deadline to pass and for the guard to act.
-        stays(stack, target, (false, false), LEASE + Duration::from_secs(2)).await;
+        stays(stack, target, false, false, LEASE + Duration::from_secs(2)).await;
     }
     let report = stack.judge(ledger).await.unwrap();
     println!("{report}");

@@ -1,5 +1,6 @@
 //! Status writes fail persistently while metadata stays writable, so the run ends with a terminal marker.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use bloodraven_stack::lab::{HttpFault, HttpRule, RuleHandle};
@@ -15,9 +16,9 @@ use crate::support::{
 };
 
 /// How long status writes may fail before a claimed run ends with a marker, and the upper bound on a busy machine.
-const STALL: (Duration, Duration) = (Duration::from_secs(120), Duration::from_secs(150));
+const STALL: Range<Duration> = Duration::from_secs(120)..Duration::from_secs(150);
 /// Like `STALL`, for a run that has released its claim.
-const RELEASED: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(40));
+const RELEASED: Range<Duration> = Duration::from_secs(10)..Duration::from_secs(40);
 /// Timeout for a source that was left fenced to accept writes again, when every site responds.
 const HEALED: Duration = Duration::from_secs(30);
 /// Timeout for the status to catch up once it is writable. The write is retried every ten seconds.
@@ -105,19 +106,19 @@ fn refuse_status(stack: &Stack, code: u16) -> TestResult<RuleHandle> {
     Ok(stack.api_faults()?.rule(rule.method("PUT").path("/status")))
 }
 
-/// Waits for the terminal marker, and checks that it appears between `least` and `most` after the first failure.
-async fn marked(stack: &Stack, asked: &Asked, (least, most): (Duration, Duration)) -> TestResult<TerminalMarker> {
+/// Waits for the terminal marker, and checks that it appears within `delay` after the first failure.
+async fn marked(stack: &Stack, asked: &Asked, delay: Range<Duration>) -> TestResult<TerminalMarker> {
     let stalls = |group: &Group| group.annotation(STALL_SINCE).is_some();
     stack
         .wait_until("the time since which writes fail", RECORD, stalls)
         .await?;
     let since = Instant::now();
     let ended = |group: &Group| group.annotation(TERMINAL).is_some();
-    let group = stack.wait_until("the terminal marker", most, ended).await?;
+    let group = stack.wait_until("the terminal marker", delay.end, ended).await?;
     let took = since.elapsed();
     println!("ended by a marker {took:?} after the first refusal");
     // The annotation has one-second precision, and the test saw it shortly after it was written.
-    assert!(took + Duration::from_secs(2) > least, "{took:?}");
+    assert!(took + Duration::from_secs(2) > delay.start, "{took:?}");
     let run = asked.run(&group).ok_or("the group shows no run")?;
     assert!(run.result.is_none(), "{run:#?}");
     let marker = TerminalMarker::ending(&group, run.run_id).ok_or("the marker is another run's")?;
