@@ -120,7 +120,7 @@ fn assess(order: &Order, wanted: &Wanted) -> Assessment {
     let proves =
         |authority: &str| verify_certificate_identity(&present.certificate, &present.key, authority, &wanted.name, at);
     if let Err(why) = proves(&authority.certificate) {
-        return Assessment::Stale(why);
+        return Assessment::Stale(why.to_string());
     }
     match proves(bundled_ca) {
         Err(why) if !bundled_ca.is_empty() => {
