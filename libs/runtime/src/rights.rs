@@ -3,10 +3,12 @@
 //! Each process asks the API server about itself, because asking about others would need extra permissions. A reply
 //! also proves that the process is running and connected to the bus.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bloodraven_bus::Connection;
 use bloodraven_kubernetes::{Client, Right, has_rbac_permission};
+use bloodraven_types::components::{CONTROLLERS, DryRunCheck, Feature};
 use bloodraven_types::preflight::{MissingRight, Rights};
 use bloodraven_types::{Group, SiteSpec};
 use serde::{Deserialize, Serialize};
@@ -15,15 +17,10 @@ use serde::{Deserialize, Serialize};
 const PERMISSION_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The controllers that every run needs.
-pub const PROGRAMS: [&str; 7] = [
-    "admission",
-    "status-writer",
-    "fencer",
-    "lag-watcher",
-    "promoter",
-    "publisher",
-    "topology-manager",
-];
+pub static PROGRAMS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let names = CONTROLLERS.iter().map(|controller| controller.name);
+    names.filter(|name| *name != CACHE_PROGRAM).collect()
+});
 /// The additional controller that a group with a cache needs.
 pub const CACHE_PROGRAM: &str = "dragonfly-promoter";
 
@@ -55,108 +52,38 @@ impl Question {
             taints: group.spec.sites.iter().any(SiteSpec::has_tainted_nodes),
         }
     }
-}
 
-/// A resource type as an RBAC rule names it. An empty `subresource` means the resource itself.
-#[derive(Clone, Copy)]
-struct Resource {
-    group: &'static str,
-    name: &'static str,
-    subresource: &'static str,
-}
-
-const GROUPS: Resource = Resource {
-    group: "shipstream.io",
-    name: "mysqlfailovergroups",
-    subresource: "",
-};
-const STATUS: Resource = Resource {
-    group: "shipstream.io",
-    name: "mysqlfailovergroups",
-    subresource: "status",
-};
-const EVENTS: Resource = Resource {
-    group: "events.k8s.io",
-    name: "events",
-    subresource: "",
-};
-const PODS: Resource = Resource {
-    group: "",
-    name: "pods",
-    subresource: "",
-};
-const ENDPOINTS: Resource = Resource {
-    group: "externaldns.k8s.io",
-    name: "dnsendpoints",
-    subresource: "",
-};
-const SECRETS: Resource = Resource {
-    group: "",
-    name: "secrets",
-    subresource: "",
-};
-const NODES: Resource = Resource {
-    group: "",
-    name: "nodes",
-    subresource: "",
-};
-
-/// The permissions that a controller needs for its part of a run. `k8s/rbac` grants them.
-fn needed(binary: &str, question: &Question) -> Vec<Needed> {
-    let must = |on: Resource, verbs: &[&'static str]| rights(on, verbs, false);
-    let may = |on: Resource, verbs: &[&'static str]| rights(on, verbs, true);
-    match binary {
-        "admission" => must(GROUPS, &["get", "list", "watch"]),
-        "status-writer" => {
-            let mut needed = must(GROUPS, &["get", "list", "watch", "patch"]);
-            needed.extend(must(STATUS, &["update"]));
-            needed.extend(may(EVENTS, &["create", "patch"]));
-            needed
-        }
-        "topology-manager" => {
-            let mut needed = must(GROUPS, &["get", "list", "watch"]);
-            needed.extend(must(STATUS, &["update", "patch"]));
-            needed.extend(may(EVENTS, &["create", "patch"]));
-            needed
-        }
-        "publisher" => {
-            let mut needed = must(GROUPS, &["get", "list", "watch"]);
-            needed.extend(may(PODS, &["get", "list", "patch"]));
-            match &question.dns_secret {
-                Some(secret) => needed.extend(may(SECRETS, &["get"]).into_iter().map(|right| Needed {
-                    name: Some(secret.clone()),
-                    ..right
-                })),
-                None => needed.extend(may(ENDPOINTS, &["get", "create", "patch"])),
-            }
-            if question.taints {
-                needed.extend(may(NODES, &["list", "patch"]));
-            }
-            needed
-        }
-        "dragonfly-promoter" => {
-            let mut needed = must(GROUPS, &["get", "list", "watch"]);
-            needed.extend(may(STATUS, &["update", "patch"]));
-            needed.extend(may(PODS, &["get", "list", "patch"]));
-            needed.extend(may(EVENTS, &["create", "patch"]));
-            needed
-        }
-        _ => must(GROUPS, &["get"]),
+    fn uses_feature(&self, feature: Feature) -> bool {
+        let dns = match self.dns_secret {
+            Some(_) => Feature::DnsUpdates,
+            None => Feature::ExternalDns,
+        };
+        feature == dns || (feature == Feature::NodeTaints && self.taints)
     }
 }
 
-fn rights(on: Resource, verbs: &[&'static str], optional: bool) -> Vec<Needed> {
-    let right = |verb: &&'static str| Needed {
-        right: Right {
-            verb,
-            group: on.group,
-            resource: on.name,
-            subresource: on.subresource,
-        },
-        name: None,
-        optional,
-    };
-    verbs.iter().map(right).collect()
+/// The permissions that a controller needs for its part of a run, from the table of components.
+fn needed(binary: &str, question: &Question) -> Vec<Needed> {
+    let controller = CONTROLLERS.iter().filter(|controller| controller.name == binary);
+    let checked = controller
+        .flat_map(|controller| controller.permissions)
+        .filter(|permission| permission.check != DryRunCheck::Skipped)
+        .filter(|permission| permission.feature.is_none_or(|feature| question.uses_feature(feature)));
+    let mut needed = Vec::new();
+    for permission in checked {
+        let is_for_dns_key = permission.feature == Some(Feature::DnsUpdates);
+        needed.extend(permission.verbs.iter().map(|verb| Needed {
+            right: Right {
+                verb,
+                group: permission.resource.group,
+                resource: permission.resource.name,
+                subresource: permission.resource.subresource,
+            },
+            name: question.dns_secret.clone().filter(|_| is_for_dns_key),
+            optional: permission.check == DryRunCheck::Optional,
+        }));
+    }
+    needed
 }
 
 /// The permissions that this controller lacks in a namespace. One that the API server does not confirm counts as
@@ -228,5 +155,26 @@ mod tests {
         for right in ["patch pods", "update mysqlfailovergroups/status"] {
             assert!(needed.iter().any(|one| one.contains(right)), "{right}: {needed:?}");
         }
+    }
+
+    /// The publisher checks a feature's permissions only for a group that uses the feature, and the DNS key by name.
+    #[test]
+    fn features_select_the_publishers_permissions() {
+        let list_optional = |dns_secret: Option<&str>, taints| {
+            let question = Question {
+                namespace: "default".to_owned(),
+                dns_secret: dns_secret.map(str::to_owned),
+                taints,
+            };
+            let optional = needed("publisher", &question).into_iter().filter(|one| one.optional);
+            let mut resources: Vec<_> = optional.map(|one| (one.right.resource, one.name)).collect();
+            resources.dedup();
+            resources
+        };
+        assert_eq!(list_optional(None, false), [("pods", None), ("dnsendpoints", None)]);
+        assert_eq!(
+            list_optional(Some("key"), true),
+            [("pods", None), ("secrets", Some("key".to_owned())), ("nodes", None)]
+        );
     }
 }

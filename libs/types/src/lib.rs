@@ -10,6 +10,7 @@ pub mod annotation;
 pub mod bounds;
 pub mod cache;
 pub mod command;
+pub mod components;
 pub mod emergency;
 pub mod enums;
 pub mod fact;

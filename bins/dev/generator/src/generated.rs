@@ -9,11 +9,13 @@ use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::Generated;
 
 use crate::reference::parts;
+use crate::{charts, components};
 
 /// Files by their path in the checkout.
 pub(crate) type Files = BTreeMap<PathBuf, String>;
 
-/// The schemas of the messages, the description of the channels, and what each program may do there.
+/// The message schemas, the channel description, the NATS permissions, the files that list the components, and the
+/// charts' copies of shared files.
 pub(crate) fn schema(workspace: &Workspace, options: &Generated) -> anyhow::Result<()> {
     parts::check(workspace)?;
     let mut files = Files::new();
@@ -23,12 +25,16 @@ pub(crate) fn schema(workspace: &Workspace, options: &Generated) -> anyhow::Resu
     }
     files.insert("schemas/asyncapi.yaml".into(), latest::asyncapi());
     files.insert("k8s/nats/permissions.conf".into(), latest::nats_permissions());
+    files.extend(components::generate_files());
+    charts::add_copies_of_generated(&mut files);
+    files.extend(charts::copy_handwritten(workspace)?);
     write_or_compare(workspace, &files, options, "cargo xtask schema")
 }
 
 /// The custom resource definition.
 pub(crate) fn crd(workspace: &Workspace, options: &Generated) -> anyhow::Result<()> {
-    let files = Files::from([(bloodraven_crd::CRD_FILE.into(), bloodraven_crd::crd_yaml()?)]);
+    let mut files = Files::from([(bloodraven_crd::CRD_FILE.into(), bloodraven_crd::crd_yaml()?)]);
+    charts::add_copies_of_generated(&mut files);
     write_or_compare(workspace, &files, options, "cargo xtask crd")
 }
 

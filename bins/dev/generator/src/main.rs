@@ -1,5 +1,7 @@
 //! bloodraven-generator: writes and compares what is generated from the code. `cargo xtask schema`, `crd` and `reference` start it.
 
+mod charts;
+mod components;
 mod generated;
 mod reference;
 

@@ -1,8 +1,9 @@
 //! RBAC: each binary has the permissions that it needs and no others.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bloodraven_ports::{AnnotationChanges, GroupStore, SitesUpdate, StoreError};
+use bloodraven_types::components::Component;
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec};
 use kube::Client;
 use kube::api::{Api, PostParams};
@@ -36,62 +37,33 @@ const VERBS: &[&str] = &[
 const GROUPS: &str = "mysqlfailovergroups";
 const STATUS: &str = "mysqlfailovergroups/status";
 
-/// Every permission of every binary. Anything not listed must be denied.
-const RIGHTS: &[(&str, &[(&str, &str)])] = &[
-    (
-        "admission",
-        &[
-            (GROUPS, "get list watch patch"),
-            ("leases", "list watch delete"),
-            ("events", "create patch"),
-        ],
-    ),
-    (
-        "status-writer",
-        &[
-            (GROUPS, "get list watch patch"),
-            (STATUS, "update patch"),
-            ("leases", "list"),
-            ("events", "create patch"),
-        ],
-    ),
+/// The permissions of the accounts for people and pipelines, whose manifests are not generated.
+const USER_RIGHTS: &[(&str, &[(&str, &str)])] = &[
     ("claimant", &[(GROUPS, "get"), (STATUS, "patch"), ("leases", "list")]),
     (
         "deployer",
         &[(GROUPS, "get"), ("leases", "get list create update delete")],
     ),
-    ("fencer", &[(GROUPS, "get"), ("leases", "get create patch")]),
-    ("lag-watcher", &[(GROUPS, "get")]),
-    ("promoter", &[(GROUPS, "get"), ("leases", "get create patch")]),
-    ("sidecar", &[(GROUPS, "get"), ("leases", "get create patch")]),
-    (
-        "dragonfly-promoter",
-        &[
-            (GROUPS, "get list watch"),
-            (STATUS, "update patch"),
-            ("pods", "get list patch"),
-            ("secrets", "get"),
-            ("events", "create patch"),
-        ],
-    ),
-    (
-        "topology-manager",
-        &[
-            (GROUPS, "get list watch patch"),
-            (STATUS, "update patch"),
-            ("leases", "get create patch"),
-            ("events", "create patch"),
-        ],
-    ),
-    (
-        "publisher",
-        &[
-            (GROUPS, "get list watch"),
-            ("pods", "get list patch"),
-            ("dnsendpoints", "get create patch"),
-        ],
-    ),
 ];
+
+/// Every permission of every account, such as `get pods`. Anything else must be denied.
+fn expected_rights() -> BTreeMap<&'static str, BTreeSet<String>> {
+    let mut expected: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for component in Component::all() {
+        for permission in component.default_permissions() {
+            let verbs = permission.verbs.iter();
+            let rights = verbs.map(|verb| format!("{verb} {}", permission.resource));
+            expected.entry(component.name).or_default().extend(rights);
+        }
+    }
+    for (account, rules) in USER_RIGHTS {
+        for (resource, verbs) in *rules {
+            let rights = verbs.split(' ').map(|verb| format!("{verb} {resource}"));
+            expected.entry(*account).or_default().extend(rights);
+        }
+    }
+    expected
+}
 
 async fn allowed(client: &Client, verb: &str, group: &str, resource: &str, subresource: &str) -> bool {
     let attributes = ResourceAttributes {
@@ -114,11 +86,11 @@ async fn allowed(client: &Client, verb: &str, group: &str, resource: &str, subre
     answer.status.unwrap().allowed
 }
 
-/// Every ServiceAccount has exactly the listed permissions.
+/// With `k8s/rbac` applied, the API server grants each ServiceAccount its listed permissions and no others.
 #[tokio::test]
 async fn rights_are_exactly_those_listed() {
     let cluster = Cluster::up("rights").await;
-    for (binary, rights) in RIGHTS {
+    for (binary, listed) in expected_rights() {
         let client = cluster.client(&format!("bloodraven-{binary}")).await;
         let mut found = BTreeSet::new();
         for &(group, resource, subresource) in SUBJECTS {
@@ -133,10 +105,6 @@ async fn rights_are_exactly_those_listed() {
                 }
             }
         }
-        let listed: BTreeSet<String> = rights
-            .iter()
-            .flat_map(|(name, verbs)| verbs.split(' ').map(move |verb| format!("{verb} {name}")))
-            .collect();
         assert_eq!(found, listed, "{binary}");
     }
 }

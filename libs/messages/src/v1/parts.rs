@@ -135,4 +135,15 @@ mod tests {
 
         assert_eq!(reported, BTreeSet::from(FACTS));
     }
+
+    /// Every controller has an entry, without which it would have no NATS user, and no other client sends messages.
+    #[test]
+    fn every_controller_has_an_entry() {
+        let senders = PARTS.iter().filter(|part| part.role != Role::Reader);
+        let controllers = bloodraven_types::components::CONTROLLERS.map(|controller| controller.name);
+        assert_eq!(
+            senders.map(|part| part.program).collect::<BTreeSet<_>>(),
+            BTreeSet::from(controllers)
+        );
+    }
 }

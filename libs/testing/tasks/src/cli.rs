@@ -20,7 +20,7 @@ pub struct Arguments {
 pub enum Verb {
     /// Check that dependencies between crates follow the architecture's layers.
     Layers,
-    /// Generate or check the message schemas, the channel description and the components' NATS permissions.
+    /// Generate or check the message schemas, the NATS and RBAC permissions, the lists of components and the charts' files.
     Schema(Generated),
     /// Generate or check the custom resource definition.
     Crd(Generated),

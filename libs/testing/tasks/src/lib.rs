@@ -8,6 +8,7 @@
 //!
 //! All three binaries parse the same command line, so usage errors are reported before the other two are built.
 
+mod binaries;
 pub mod cli;
 mod long;
 pub mod metadata;
@@ -18,6 +19,7 @@ use std::process::ExitCode;
 
 use clap::Parser as _;
 
+pub use binaries::DEMO_BINARIES;
 pub use long::{LongTests, PART_VARIABLE, commit_number};
 pub use workspace::{Workspace, remove_package_env};
 
@@ -26,20 +28,6 @@ pub const SITUATIONS_VARIABLE: &str = "BLOODRAVEN_SITUATIONS";
 
 /// The environment variable for the Dragonfly binary that tests use.
 pub const DRAGONFLY_VARIABLE: &str = "BLOODRAVEN_DRAGONFLY";
-
-/// The binaries that the demo starts.
-pub const DEMO_BINARIES: [&str; 10] = [
-    "bloodraven-admission",
-    "bloodraven-status-writer",
-    "bloodraven-fencer",
-    "bloodraven-lag-watcher",
-    "bloodraven-promoter",
-    "bloodraven-dragonfly-promoter",
-    "bloodraven-topology-manager",
-    "bloodraven-publisher",
-    "bloodraven-sidecar",
-    "kubectl-bloodraven",
-];
 
 /// Parses the command line, calls `run`, and prints any error.
 pub fn main(run: impl FnOnce(&Workspace, &cli::Arguments) -> anyhow::Result<()>) -> ExitCode {

@@ -1,0 +1,2095 @@
+# Generated from libs/crd by `cargo xtask crd`; do not edit.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: mysqlfailovergroups.shipstream.io
+spec:
+  group: shipstream.io
+  names:
+    kind: MysqlFailoverGroup
+    plural: mysqlfailovergroups
+    shortNames:
+    - mfg
+    singular: mysqlfailovergroup
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.activeSite
+      name: Active
+      type: string
+    - jsonPath: .status.plannedFailover.phase
+      name: Phase
+      type: string
+    - jsonPath: .status.plannedFailover.result.outcome
+      name: Outcome
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: A group of MySQL sites with one primary, and the state of its failovers.
+        properties:
+          spec:
+            description: The desired state of a group of MySQL sites, one of which is the primary.
+            properties:
+              cloneTimeout:
+                default: 1h0m0s
+                description: The timeout for recloning a site from another site.
+                maxLength: 32
+                pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
+                type: string
+                x-kubernetes-validations:
+                - message: must be a duration from 1m to 24h
+                  rule: duration(self) >= duration('1m') && duration(self) <= duration('24h')
+              connectionDrainTimeout:
+                default: 30s
+                description: >-
+                  The timeout for killing the application sessions that remain on a former
+                  primary.
+                maxLength: 32
+                pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
+                type: string
+                x-kubernetes-validations:
+                - message: must be a duration from 1s to 10m
+                  rule: duration(self) >= duration('1s') && duration(self) <= duration('10m')
+              dns:
+                description: The DNS record that points to the primary.
+                properties:
+                  hostname:
+                    description: The DNS name that points to the primary.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                  rfc2136:
+                    description: |-
+                      Sends dynamic updates directly to a name server. If unset, the record is published through external-dns with a
+                      `DNSEndpoint`.
+                    properties:
+                      algorithm:
+                        default: HmacSha256
+                        description: The TSIG algorithm.
+                        enum:
+                        - HmacSha256
+                        - HmacSha384
+                        - HmacSha512
+                        type: string
+                      keyName:
+                        description: The name of the TSIG key, as configured on the name server.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      port:
+                        default: 53
+                        description: The name server's port. Updates use TCP.
+                        format: int32
+                        maximum: 65535
+                        minimum: 1
+                        type: integer
+                      secretKey:
+                        default: secret
+                        description: >-
+                          The entry in the Secret that contains the TSIG key, in base64 as `tsig-keygen`
+                          and `keymgr` print it.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      secretName:
+                        description: The name of a Secret in the group's namespace.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      server:
+                        description: The host name or IP address of the zone's primary name server.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      zone:
+                        description: The zone that contains `spec.dns.hostname`.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - keyName
+                    - secretName
+                    - server
+                    - zone
+                    type: object
+                  ttl:
+                    default: 60
+                    description: The record's time to live, in seconds.
+                    format: int64
+                    maximum: 86400
+                    minimum: 1
+                    type: integer
+                required:
+                - hostname
+                type: object
+              dragonfly:
+                description: The cache that fails over together with MySQL.
+                properties:
+                  auth:
+                    description: The credentials for the caches.
+                    properties:
+                      passwordKey:
+                        default: password
+                        description: The key in the Secret that contains the password.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      secretName:
+                        description: The name of a Secret in the group's namespace.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      username:
+                        description: >-
+                          The ACL user that the password belongs to. Defaults to the server's `default`
+                          user.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - secretName
+                    type: object
+                  enabled:
+                    default: false
+                    description: Whether the group has a cache.
+                    type: boolean
+                  plannedFailover:
+                    default:
+                      maxSyncWait: 30s
+                      onSyncTimeout: Proceed
+                    description: Default cache settings for planned failovers.
+                    properties:
+                      maxSyncWait:
+                        default: 30s
+                        description: >-
+                          The timeout for the target cache to catch up while it is making progress, 1s to
+                          10m.
+                        maxLength: 32
+                        pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
+                        type: string
+                        x-kubernetes-validations:
+                        - message: must be a duration from 1s to 10m
+                          rule: duration(self) >= duration('1s') && duration(self) <= duration('10m')
+                      onSyncTimeout:
+                        default: Proceed
+                        description: What to do when the target cache does not catch up in time.
+                        enum:
+                        - Proceed
+                        - Fail
+                        type: string
+                    type: object
+                  port:
+                    default: 6379
+                    description: The default client port of each site's cache.
+                    format: int32
+                    maximum: 65535
+                    minimum: 1
+                    type: integer
+                type: object
+              durability:
+                default: Async
+                description: |-
+                  When a commit is acknowledged to the client. `Async`: once the primary has it. `SemiSync`: once other sites have
+                  also received it, so that an emergency failover loses no acknowledged write.
+                enum:
+                - Async
+                - SemiSync
+                type: string
+              failoverCooldown:
+                default: 5m0s
+                description: >-
+                  The minimum time between a failover and the next planned failover. 0 disables
+                  the cooldown.
+                maxLength: 32
+                pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
+                type: string
+                x-kubernetes-validations:
+                - message: must be a duration from 0s to 24h
+                  rule: duration(self) >= duration('0s') && duration(self) <= duration('24h')
+              failureThreshold:
+                default: 3
+                description: >-
+                  The number of consecutive failed probes after which a site is considered
+                  unreachable.
+                format: int64
+                maximum: 100
+                minimum: 1
+                type: integer
+              plannedFailover:
+                default:
+                  drainTimeout: 30s
+                  fenceGrace: 2s
+                  maxLagAtFence: 10s
+                  maxLagWait: 5m0s
+                  onCooldown: Reject
+                description: Default settings for planned failovers.
+                properties:
+                  drainTimeout:
+                    default: 30s
+                    description: The timeout for killing application sessions on the source, 1s to 10m.
+                    maxLength: 32
+                    pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration from 1s to 10m
+                      rule: duration(self) >= duration('1s') && duration(self) <= duration('10m')
+                  fenceGrace:
+                    default: 2s
+                    description: >-
+                      How long the fence waits for blocking sessions before it kills them, 1s to 20s
+                      (X-FEN-01).
+                    maxLength: 32
+                    pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration from 1s to 20s
+                      rule: duration(self) >= duration('1s') && duration(self) <= duration('20s')
+                  maxLagAtFence:
+                    default: 10s
+                    description: |-
+                      The maximum replication lag of the target at which the source is fenced, 1s to 1h. While the lag is higher, the
+                      request waits in admission (X-LAG-01).
+                    maxLength: 32
+                    pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration from 1s to 1h
+                      rule: duration(self) >= duration('1s') && duration(self) <= duration('1h')
+                  maxLagWait:
+                    default: 5m0s
+                    description: The timeout for the target to apply the fenced source's GTID set, 1s to 1h.
+                    maxLength: 32
+                    pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration from 1s to 1h
+                      rule: duration(self) >= duration('1s') && duration(self) <= duration('1h')
+                  onCooldown:
+                    default: Reject
+                    description: How to handle a request made during the failover cooldown.
+                    enum:
+                    - Reject
+                    - Defer
+                    type: string
+                type: object
+              pollInterval:
+                default: 1s
+                description: How often each site is probed.
+                maxLength: 32
+                pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
+                type: string
+                x-kubernetes-validations:
+                - message: must be a duration from 100ms to 1m
+                  rule: duration(self) >= duration('100ms') && duration(self) <= duration('1m')
+              recoveryThreshold:
+                default: 2
+                description: >-
+                  The number of consecutive probes that must find a site writable before it is
+                  considered writable.
+                format: int64
+                maximum: 100
+                minimum: 1
+                type: integer
+              replication:
+                default:
+                  maxLagSeconds: 300
+                description: Limits on replication lag, data loss and commit stalls.
+                properties:
+                  maxCommitStallSeconds:
+                    description: |-
+                      How long commits may hang on the primary, in seconds, before an emergency failover moves the role to a site that
+                      can commit. The default is 10, and 0 only reports the problem.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  maxDataLossSeconds:
+                    description: |-
+                      The most seconds of writes that an emergency failover may lose automatically. If the best candidate is further
+                      behind the lost primary, the failover waits for `kubectl bloodraven choose`. By default there is no limit.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  maxLagSeconds:
+                    default: 300
+                    description: >-
+                      The replication lag, in seconds, above which a replica is reported as lagging.
+                      It never blocks a promotion.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  readOnlyMaxLagSeconds:
+                    description: |-
+                      The maximum replication lag, in seconds, at which a replica still receives read traffic. Defaults to
+                      `maxLagSeconds`. 0 allows no lag.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                type: object
+              semiSync:
+                default:
+                  waitCount: 1
+                description: "Settings for `durability: SemiSync`."
+                properties:
+                  waitCount:
+                    default: 1
+                    description: |-
+                      The number of other sites that must receive a write before it is acknowledged. Every PrimaryCandidate and
+                      DisasterRecovery site except the primary counts.
+                    format: int64
+                    maximum: 15
+                    minimum: 1
+                    type: integer
+                type: object
+              sidecar:
+                default:
+                  failsafe: true
+                  leaseTimeout: 10s
+                  peerCheckInterval: 2s
+                description: Settings for the sidecars and the write lease that they hold.
+                properties:
+                  failsafe:
+                    default: true
+                    description: |-
+                      Whether the lease holder may stay writable without the API server, as long as the sidecar of every other
+                      PrimaryCandidate promises not to take over.
+                    type: boolean
+                  killOnFenceTimeout:
+                    description: |-
+                      Whether to kill mysqld when a fence cannot be verified in time. By default, enabled where the sidecar can see
+                      the mysqld process.
+                    type: boolean
+                  leaseTimeout:
+                    default: 10s
+                    description: |-
+                      How long the write lease lasts after each renewal, in whole seconds. Must be at least 3s and at least three
+                      times `peerCheckInterval`. A change never shortens a lease that was already granted.
+                    maxLength: 32
+                    pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration from 3s to 1h
+                      rule: duration(self) >= duration('3s') && duration(self) <= duration('1h')
+                  peerCheckInterval:
+                    default: 2s
+                    description: >-
+                      How often the sidecar renews the lease, or contacts its peers if it cannot
+                      renew. Must be at least 1s.
+                    maxLength: 32
+                    pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration from 1s to 20m
+                      rule: duration(self) >= duration('1s') && duration(self) <= duration('20m')
+                type: object
+                x-kubernetes-validations:
+                - message: leaseTimeout must be at least three times peerCheckInterval
+                  rule: >-
+                    duration(self.leaseTimeout).getSeconds() >= 3 *
+                    duration(self.peerCheckInterval).getSeconds()
+              sites:
+                description: |-
+                  The sites of the group: 2 to 16, of which at least two have the role PrimaryCandidate. Sites can be added, but
+                  not removed or renamed.
+                items:
+                  description: "A site: one MySQL server with its sidecar and an optional cache."
+                  properties:
+                    adminPort:
+                      description: |-
+                        The MySQL administrative port. If set, the controllers connect to it, so that they can reach a server that has
+                        run out of connections.
+                      format: int32
+                      maximum: 65535
+                      minimum: 1
+                      type: integer
+                    dragonfly:
+                      description: The site's cache. A site without one does not take part in cache failovers.
+                      properties:
+                        host:
+                          description: The host name or IP address of the cache server. Defaults to the site's `host`.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        podSelector:
+                          additionalProperties:
+                            type: string
+                          description: |-
+                            Selects the cache's pods, on which the role and traffic labels are maintained. Defaults to the group and site
+                            labels.
+                          type: object
+                        port:
+                          description: The cache's client port. Defaults to `spec.dragonfly.port`.
+                          format: int32
+                          maximum: 65535
+                          minimum: 1
+                          type: integer
+                      type: object
+                    host:
+                      description: The host name or IP address of the MySQL server.
+                      maxLength: 253
+                      minLength: 1
+                      type: string
+                    lbIP:
+                      anyOf:
+                      - format: ipv4
+                      - format: ipv6
+                      description: The IP address that the DNS record points to while this site is the primary.
+                      maxLength: 45
+                      type: string
+                    name:
+                      description: The site's name, used in labels.
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    podSelector:
+                      additionalProperties:
+                        type: string
+                      description: >-
+                        Selects the site's pods, on which the role label is maintained. Defaults to the
+                        group and site labels.
+                      type: object
+                    port:
+                      default: 3306
+                      description: The MySQL client port.
+                      format: int32
+                      maximum: 65535
+                      minimum: 1
+                      type: integer
+                    role:
+                      description: The site's role in the group.
+                      enum:
+                      - PrimaryCandidate
+                      - DisasterRecovery
+                      - ReadOnly
+                      type: string
+                    sidecarPort:
+                      default: 8443
+                      description: >-
+                        The port on the site's `host` where the sidecar listens for its peers and the
+                        controllers.
+                      format: int32
+                      maximum: 65535
+                      minimum: 1
+                      type: integer
+                    taintNodeSelector:
+                      additionalProperties:
+                        type: string
+                      description: |-
+                        Selects the nodes that applications must leave while this site is not the primary. Those nodes then have the
+                        taint `shipstream.io/db-readonly-<group>`. If unset, or for a ReadOnly site, no nodes are tainted.
+                      type: object
+                  required:
+                  - host
+                  - name
+                  - role
+                  type: object
+                maxItems: 16
+                minItems: 2
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
+                x-kubernetes-validations:
+                - message: at least two sites must have the role PrimaryCandidate
+                  rule: self.filter(site, site.role == 'PrimaryCandidate').size() >= 2
+                - message: a site can never be removed or renamed; create a new group instead
+                  rule: oldSelf.all(old, self.exists(site, site.name == old.name))
+              splitBrainPolicy:
+                default:
+                  sitePriorities: []
+                description: Which site is preferred when the GTID histories do not decide.
+                properties:
+                  sitePriorities:
+                    default: []
+                    description: |-
+                      Promotable sites in order of preference, used when nothing else decides. If empty, an emergency failover uses
+                      the order of `sites`, and a split brain that history cannot resolve is left to an administrator.
+                    items:
+                      description: The name of a site, from `spec.sites[].name`.
+                      type: string
+                    maxItems: 16
+                    type: array
+                type: object
+              writeLease:
+                default:
+                  enabled: true
+                description: Enables or disables the write lease.
+                properties:
+                  enabled:
+                    default: true
+                    description: |-
+                      Whether a site accepts writes only while its sidecar holds the write lease. Disable this only to demonstrate
+                      what happens without the lease.
+                    type: boolean
+                type: object
+            required:
+            - sites
+            type: object
+            x-kubernetes-validations:
+            - message: >-
+                semiSync.waitCount must not exceed the number of PrimaryCandidate and
+                DisasterRecovery sites other than the primary
+              rule: >-
+                self.durability != 'SemiSync' || self.sites.filter(site, site.role !=
+                'ReadOnly').size() > self.semiSync.waitCount
+            - message: every PrimaryCandidate needs lbIP when dns is set
+              rule: "!has(self.dns) || self.sites.all(site, site.role != 'PrimaryCandidate' || has(site.lbIP))"
+          status:
+            description: The observed state of the group.
+            properties:
+              activeSite:
+                description: >-
+                  The only promotable site that is writable. Absent when there is none, or more
+                  than one.
+                type: string
+              claim:
+                description: "The claim: the exclusive right to change site roles, and its epoch."
+                properties:
+                  epoch:
+                    description: The number of times that the claim has been taken.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  holder:
+                    description: The holder's identity. For a planned failover, this is the run ID.
+                    type: string
+                  kind:
+                    description: The kinds of operation that can hold the claim.
+                    enum:
+                    - PlannedFailover
+                    - Emergency
+                    - Update
+                    - Restore
+                    - Bootstrap
+                    - KeyringRotation
+                    - Recovery
+                    - DragonflyUpgrade
+                    type: string
+                  renewals:
+                    description: The number of renewals.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  since:
+                    description: When the claim was taken.
+                    format: date-time
+                    type: string
+                  site:
+                    description: "The site that the claim applies to, if it applies to only one: the target of a keyring rotation."
+                    type: string
+                  ttl:
+                    description: |-
+                      How long the claim lasts without a renewal. If absent, it lasts until it is released. The status writer measures
+                      this on its own monotonic clock, from when it first saw the renewal.
+                    pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
+                    type: string
+                required:
+                - epoch
+                type: object
+              conditions:
+                description: Standard conditions.
+                items:
+                  description: A standard Kubernetes condition.
+                  properties:
+                    lastTransitionTime:
+                      description: When the status last changed.
+                      format: date-time
+                      type: string
+                    message:
+                      description: A human-readable message.
+                      type: string
+                    observedGeneration:
+                      description: The `metadata.generation` that the condition is based on.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: A CamelCase reason.
+                      type: string
+                    status:
+                      description: "`True`, `False` or `Unknown`."
+                      type: string
+                    type:
+                      description: The condition's type.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+              dragonfly:
+                description: The observed state of the caches.
+                properties:
+                  activeSite:
+                    description: The site of the cache master.
+                    type: string
+                  enabled:
+                    description: Whether the group has a cache.
+                    type: boolean
+                  formerReplicationID:
+                    description: >-
+                      The master's replication ID before its promotion. The master has all data that
+                      other caches hold under this ID.
+                    type: string
+                  lastPromotionTarget:
+                    description: The target site of that promotion.
+                    type: string
+                  lastPromotionTime:
+                    description: When a cache was last promoted outside a planned failover.
+                    format: date-time
+                    type: string
+                  masterReplicationID:
+                    description: |-
+                      The master's replication ID. A server at the same address with a different ID is a different server
+                      (report B66).
+                    type: string
+                  message:
+                    description: Details about the phase.
+                    type: string
+                  phase:
+                    description: The overall state of the caches.
+                    enum:
+                    - Disabled
+                    - Reconciling
+                    - ConfiguringReplication
+                    - Ready
+                    - Degraded
+                    - Promoting
+                    type: string
+                  promotion:
+                    description: >-
+                      The latest promotion outside a planned failover. Its intent is recorded before
+                      any command is sent.
+                    properties:
+                      detail:
+                        description: A human-readable reason or result.
+                        type: string
+                      intentTime:
+                        description: When the intent was recorded.
+                        format: date-time
+                        type: string
+                      method:
+                        description: How a cache takes over.
+                        enum:
+                        - ReplTakeover
+                        - Failover
+                        type: string
+                      source:
+                        description: The site of the old master; absent if there was none.
+                        type: string
+                      state:
+                        description: "`Intended` before any command is sent, then `Succeeded` or `Failed`."
+                        enum:
+                        - Intended
+                        - Applied
+                        - Confirmed
+                        - Succeeded
+                        - Failed
+                        type: string
+                      target:
+                        description: The site being promoted.
+                        type: string
+                    required:
+                    - intentTime
+                    - state
+                    - target
+                    type: object
+                  sites:
+                    description: The caches by site.
+                    items:
+                      description: "`status.dragonfly.sites[]`."
+                      properties:
+                        engine:
+                          description: The cache engine. It is detected from the server, never configured.
+                          enum:
+                          - dragonfly
+                          - valkey
+                          - redis
+                          type: string
+                        linkStatus:
+                          description: "The state of the replication link: `up` or `down`."
+                          type: string
+                        message:
+                          description: The problem with this cache, if any.
+                          type: string
+                        name:
+                          description: The site.
+                          type: string
+                        podUID:
+                          description: >-
+                            The UID of the master's pod. An unresponsive master is replaced once this pod
+                            is deleted.
+                          type: string
+                        reachable:
+                          description: Whether the cache responds.
+                          type: boolean
+                        ready:
+                          description: Whether the cache is the master, or could take over without data loss.
+                          type: boolean
+                        role:
+                          description: The role of the site's cache.
+                          enum:
+                          - unknown
+                          - master
+                          - replica
+                          - stale-master
+                          - unconfigured
+                          - unreachable
+                          type: string
+                        sourceHost:
+                          description: The server that this cache replicates from, as `host:port`.
+                          type: string
+                        staleReason:
+                          description: Why a cache's data is stale (`status.dragonfly.sites[].staleReason`).
+                          enum:
+                          - Superseded
+                          - Restarted
+                          - Detached
+                          type: string
+                        startTime:
+                          description: >-
+                            When the cache process started, to within a few seconds. A later time indicates
+                            a restart.
+                          format: date-time
+                          type: string
+                        syncInProgress:
+                          description: Whether a full synchronisation is in progress.
+                          type: boolean
+                        version:
+                          description: The engine's version.
+                          type: string
+                      required:
+                      - name
+                      - reachable
+                      - ready
+                      - role
+                      type: object
+                    type: array
+                required:
+                - enabled
+                type: object
+              emergency:
+                description: The latest emergency failover.
+                properties:
+                  ackersHeard:
+                    description: |-
+                      The acknowledging replicas whose GTID sets were known when the target was chosen. Set only if they cover every
+                      acknowledged write.
+                    properties:
+                      ackers:
+                        description: The total number of acknowledging replicas.
+                        format: int64
+                        minimum: 0
+                        type: integer
+                      heard:
+                        description: The acknowledging replicas whose GTID sets were known.
+                        items:
+                          description: The name of a site, from `spec.sites[].name`.
+                          type: string
+                        type: array
+                      waitCount:
+                        description: How many acknowledgements each commit waited for.
+                        format: int64
+                        minimum: 0
+                        type: integer
+                    required:
+                    - ackers
+                    - heard
+                    - waitCount
+                    type: object
+                  candidates:
+                    description: The result of the latest probe of each site.
+                    items:
+                      description: The probe result for one site.
+                      properties:
+                        detail:
+                          description: A human-readable explanation.
+                          type: string
+                        extraGtid:
+                          description: >-
+                            The transactions that this site has and no other reachable site has. Omitted
+                            when the set is very long.
+                          type: string
+                        extraTransactionCount:
+                          description: The number of transactions that only this site has.
+                          format: int64
+                          minimum: 0
+                          type: integer
+                        name:
+                          description: The site's name.
+                          type: string
+                        reason:
+                          description: >-
+                            Why an emergency failover cannot promote a site
+                            (`status.emergency.candidates[].reason`).
+                          enum:
+                          - Role
+                          - Silent
+                          - Writable
+                          - ConsentMissing
+                          - PromiseRunning
+                          - InvalidGTID
+                          - RelayNotApplied
+                          - Recloning
+                          - LessPreferred
+                          type: string
+                        serverUUID:
+                          description: The site's `server_uuid`. Absent if it did not respond.
+                          format: uuid
+                          type: string
+                        sourceDelaySeconds:
+                          description: |-
+                            The site's `SOURCE_DELAY` before this failover, in seconds. If the failover has to suspend the delay, it
+                            restores this value.
+                          format: int64
+                          minimum: 0
+                          type: integer
+                        transactionCount:
+                          description: The number of transactions that the site has received or executed.
+                          format: int64
+                          minimum: 0
+                          type: integer
+                        unappliedGtid:
+                          description: |-
+                            The transactions that any probe in this failover found received but not applied, excluding those seen applied
+                            since. A server restart loses exactly these. Absent until the receiver is seen to have heard from a source.
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    type: array
+                  cause:
+                    description: The cause of the emergency failover.
+                    enum:
+                    - PrimaryUnreachable
+                    - PrimaryGone
+                    - PromotedSiteLost
+                    - NoWriter
+                    type: string
+                  claimTime:
+                    description: When the claim was taken.
+                    format: date-time
+                    type: string
+                  commitsBlocked:
+                    description: |-
+                      Whether the primary responded but its commits hung. `cause` is then the same as for a group with no writable
+                      site.
+                    type: boolean
+                  dns:
+                    description: The update of the DNS record.
+                    properties:
+                      attemptTime:
+                        description: When the update was attempted.
+                        format: date-time
+                        type: string
+                      lastError:
+                        description: The last error.
+                        type: string
+                      state:
+                        description: "`Applied` or `Failed`."
+                        enum:
+                        - Intended
+                        - Applied
+                        - Confirmed
+                        - Succeeded
+                        - Failed
+                        type: string
+                    required:
+                    - attemptTime
+                    - state
+                    type: object
+                  epoch:
+                    description: The epoch of the run's claim. 0 until the run takes the claim.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  gtidSet:
+                    description: |-
+                      The transactions that the target had received or executed when it was chosen. All of them are applied before it
+                      stops replicating.
+                    type: string
+                  lease:
+                    description: The revocation of the old primary's write lease.
+                    properties:
+                      duration:
+                        description: |-
+                          The lease duration at the time of the revocation, in seconds. The wait uses this value, even if the spec has
+                          changed since.
+                        format: int64
+                        minimum: 0
+                        type: integer
+                      epoch:
+                        description: >-
+                          The lease epoch that the revocation wrote. It makes the holder's next renewal
+                          fail.
+                        format: int64
+                        minimum: 0
+                        type: integer
+                      holder:
+                        description: The holder of the lease when it was revoked.
+                        pattern: ^[^/]+/[0-9a-f-]{36}$
+                        type: string
+                      proof:
+                        description: >-
+                          Proof that the old primary has stopped accepting writes. Absent until there is
+                          proof.
+                        properties:
+                          ackers:
+                            description: The total number of acknowledging replicas.
+                            format: int64
+                            minimum: 0
+                            type: integer
+                          kind:
+                            description: The kind of proof.
+                            enum:
+                            - LeaseEnded
+                            - LeaseReleased
+                            - FenceRead
+                            - AckersStopped
+                            - LeaseDisabled
+                            type: string
+                          serverUUID:
+                            description: The server that was verified to be fenced.
+                            format: uuid
+                            type: string
+                          stopped:
+                            description: The acknowledging replicas whose receivers are stopped.
+                            items:
+                              description: The name of a site, from `spec.sites[].name`.
+                              type: string
+                            type: array
+                          waitCount:
+                            description: How many acknowledgements a commit waits for.
+                            format: int64
+                            minimum: 0
+                            type: integer
+                          waited:
+                            description: A lower bound on the time since the lease was last renewed.
+                            pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
+                            type: string
+                        required:
+                        - kind
+                        type: object
+                      revocationTime:
+                        description: >-
+                          When the revocation was confirmed. The wait itself is measured on a monotonic
+                          clock.
+                        format: date-time
+                        type: string
+                    required:
+                    - duration
+                    - epoch
+                    - revocationTime
+                    type: object
+                  leftBehind:
+                    description: The transactions that other reachable servers have and the target lacks.
+                    type: string
+                  lostGtid:
+                    description: |-
+                      The transactions that the former primary or another site is known to have had, and that the promoted site lacks.
+                      Omitted when the set is very long.
+                    type: string
+                  lostTransactionCount:
+                    description: The number of lost transactions.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  message:
+                    description: A human-readable message.
+                    type: string
+                  phase:
+                    description: The current phase.
+                    enum:
+                    - Detected
+                    - Revoking
+                    - WaitingForLease
+                    - Surveying
+                    - DrainingRelay
+                    - Promoting
+                    - Publishing
+                    - Ended
+                    type: string
+                  promotion:
+                    description: The target's promotion.
+                    properties:
+                      confirmationTime:
+                        description: When the promotion was confirmed.
+                        format: date-time
+                        type: string
+                      intentTime:
+                        description: When the intent was recorded.
+                        format: date-time
+                        type: string
+                      state:
+                        description: "`Intended` before any statement is sent, `Confirmed` once the promotion is verified on the server."
+                        enum:
+                        - Intended
+                        - Applied
+                        - Confirmed
+                        - Succeeded
+                        - Failed
+                        type: string
+                      targetServerUUID:
+                        description: The `server_uuid` of the promoted server.
+                        format: uuid
+                        type: string
+                      warnings:
+                        description: >-
+                          The run's warnings, kept here so that the status writer has them for the
+                          terminal record.
+                        items:
+                          description: A warning attached to an outcome (`result.warnings`).
+                          enum:
+                          - DNSUpdateFailed
+                          - DragonflySessionsLost
+                          - TargetReplicationNotRestored
+                          - UnreachablePeers
+                          - FenceNotAttributable
+                          - StatusStalled
+                          - SourceReplaced
+                          - TargetSuperReadOnlyNotRestored
+                          - FenceBlockersEnded
+                          - EventsDisabled
+                          - FollowersNeedReclone
+                          type: string
+                        type: array
+                    required:
+                    - intentTime
+                    - state
+                    - targetServerUUID
+                    type: object
+                  relay:
+                    description: The progress of applying the target's relay log.
+                    properties:
+                      completionTime:
+                        description: When the target had applied all transactions.
+                        format: date-time
+                        type: string
+                      fromSite:
+                        description: >-
+                          A site that has more of the lost primary's transactions than the target. The
+                          target fetches the rest from it.
+                        type: string
+                      startTime:
+                        description: When the target started to apply its relay log.
+                        format: date-time
+                        type: string
+                    required:
+                    - startTime
+                    type: object
+                  result:
+                    description: How the run ended.
+                    properties:
+                      completionTime:
+                        description: When the run ended.
+                        format: date-time
+                        type: string
+                      outcome:
+                        description: The state in which the run left the group.
+                        enum:
+                        - Promoted
+                        - NotNeeded
+                        - Superseded
+                        - SiteWritable
+                        type: string
+                      warnings:
+                        description: Warnings attached to the outcome.
+                        items:
+                          description: A warning attached to an outcome (`result.warnings`).
+                          enum:
+                          - DNSUpdateFailed
+                          - DragonflySessionsLost
+                          - TargetReplicationNotRestored
+                          - UnreachablePeers
+                          - FenceNotAttributable
+                          - StatusStalled
+                          - SourceReplaced
+                          - TargetSuperReadOnlyNotRestored
+                          - FenceBlockersEnded
+                          - EventsDisabled
+                          - FollowersNeedReclone
+                          type: string
+                        type: array
+                    required:
+                    - completionTime
+                    - outcome
+                    type: object
+                  revision:
+                    description: The number of times that the run has updated this record.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  runID:
+                    description: The run's ID.
+                    format: uuid
+                    type: string
+                  sourceGtidSet:
+                    description: The transactions that originated on the former primary, when it was last seen.
+                    type: string
+                  sourceServerUUID:
+                    description: The last known `server_uuid` of the former primary.
+                    format: uuid
+                    type: string
+                  sourceSite:
+                    description: The former primary. Absent if it is unknown.
+                    type: string
+                  startTime:
+                    description: When the loss of the primary was reported.
+                    format: date-time
+                    type: string
+                  targetServerUUID:
+                    description: The `server_uuid` of the target. No other server may be promoted at that site.
+                    format: uuid
+                    type: string
+                  targetSite:
+                    description: The site to promote.
+                    type: string
+                  waitDetail:
+                    description: Details of the wait reason.
+                    type: string
+                  waitReason:
+                    description: Why an emergency failover is waiting (`status.emergency.waitReason`).
+                    enum:
+                    - AutomationHeld
+                    - PlannedFailoverInProgress
+                    - ClaimHeld
+                    - CooldownActive
+                    - InvalidFailoverState
+                    - LeaseUnreachable
+                    - LeaseNotEnded
+                    - NoCandidate
+                    - ConsentMissing
+                    - IncomparableCandidates
+                    - SiteWritable
+                    - RelayNotApplied
+                    - AckersSilent
+                    - InvalidGTID
+                    - TargetChanged
+                    - TargetUnreachable
+                    - LeaseNotGranted
+                    - PromotionUnconfirmed
+                    type: string
+                  waitTime:
+                    description: When the current wait reason began.
+                    format: date-time
+                    type: string
+                  withoutWriter:
+                    description: >-
+                      Whether the primary responded as read-only while no site was writable. `cause`
+                      is then `PrimaryGone`.
+                    type: boolean
+                required:
+                - cause
+                - epoch
+                - phase
+                - revision
+                - runID
+                - startTime
+                type: object
+              eventSchedule:
+                description: >-
+                  The application's Event Scheduler events, and the site where they run (report
+                  B75).
+                properties:
+                  disabled:
+                    description: >-
+                      Events that were enabled on the former primary but are disabled on this one,
+                      each with the reason.
+                    items:
+                      type: string
+                    type: array
+                  enabled:
+                    description: The enabled events, as `schema.event`.
+                    items:
+                      type: string
+                    type: array
+                  site:
+                    description: The primary on which the events run.
+                    type: string
+                required:
+                - site
+                type: object
+              lastFailover:
+                description: The last failover.
+                properties:
+                  promotionGtidExecuted:
+                    description: The GTID set that the promoted site had at its promotion.
+                    type: string
+                  target:
+                    description: The promoted site.
+                    type: string
+                  time:
+                    description: When the promotion was confirmed.
+                    format: date-time
+                    type: string
+                required:
+                - target
+                - time
+                type: object
+              plannedFailover:
+                description: The latest planned failover.
+                properties:
+                  admission:
+                    description: The state of admission, which precedes the claim.
+                    properties:
+                      cacheSkipReason:
+                        description: Why the run does not fail over the cache, as determined before the fence.
+                        type: string
+                      deadlineTime:
+                        description: When the request times out if the claim has not been granted.
+                        type: string
+                      deferReason:
+                        description: Why a request is deferred (`admission.deferReason`).
+                        type: string
+                      retryTime:
+                        description: When a deferred request is retried.
+                        type: string
+                      validationTime:
+                        description: >-
+                          When the request first passed validation. From then on, the request annotation
+                          is removed (PF-REQ-10).
+                        type: string
+                      waitDetail:
+                        description: Details of the wait reason.
+                        type: string
+                      waitReason:
+                        description: Why a request is waiting in admission (`admission.waitReason`).
+                        type: string
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  claimBaseline:
+                    description: >-
+                      The failover record when the claim was taken. If the record changes later, the
+                      run has lost its authority.
+                    properties:
+                      target:
+                        description: The site that the failover promoted.
+                        type: string
+                      time:
+                        description: When that failover was confirmed.
+                        type: string
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  claimTime:
+                    description: When the claim was taken.
+                    type: string
+                  dns:
+                    description: The update of the DNS record.
+                    properties:
+                      attemptTime:
+                        description: When the update was attempted.
+                        type: string
+                      lastError:
+                        description: The last error.
+                        type: string
+                      state:
+                        description: "`Applied` or `Failed`."
+                        type: string
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  dragonfly:
+                    description: The cache failover.
+                    properties:
+                      reason:
+                        description: Why a run ended (`result.reason`) or rolls back (`rollback.reason`).
+                        type: string
+                      sessions:
+                        description: Whether the cached sessions survived the failover.
+                        type: string
+                      sourceOffset:
+                        description: The source cache's replication offset.
+                        type: integer
+                      sourceOffsetState:
+                        description: Whether the source cache's offset could be read.
+                        type: string
+                      syncWaitSeconds:
+                        description: Whole seconds spent waiting.
+                        type: integer
+                      syncWaitStartTime:
+                        description: When the wait for the target cache started.
+                        type: string
+                      takeover:
+                        description: The takeover by the target cache.
+                        properties:
+                          completionTime:
+                            description: When the takeover ended.
+                            type: string
+                          intentTime:
+                            description: When the intent was recorded. The phase's deadline is measured from this time.
+                            type: string
+                          method:
+                            description: How a cache takes over.
+                            type: string
+                          state:
+                            description: "`Intended`, then `Succeeded` or `Failed`."
+                            type: string
+                          targetOffset:
+                            description: The target's offset when the takeover was confirmed.
+                            type: integer
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  drain:
+                    description: The drain of application sessions from the source.
+                    properties:
+                      completionTime:
+                        description: When the drain ended.
+                        type: string
+                      remainingConnections:
+                        description: >-
+                          The number of sessions that remained. Absent if they could not be counted
+                          (PF-DRN-02).
+                        type: integer
+                      startTime:
+                        description: When the drain started. `drainTimeout` is measured from this time.
+                        type: string
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  fence:
+                    description: The fence on the source.
+                    properties:
+                      applyTime:
+                        description: When the fence was verified.
+                        type: string
+                      endedSessions:
+                        description: >-
+                          Sessions that were killed because they blocked the fence for longer than
+                          `fenceGrace` (X-FEN-01).
+                        items:
+                          description: A MySQL session, described for an administrator.
+                          properties:
+                            id:
+                              description: The connection ID.
+                              type: integer
+                            user:
+                              description: The session's user name.
+                              type: string
+                            what:
+                              description: The session's lock or activity.
+                              type: string
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                      gtidSet:
+                        description: |-
+                          The fenced set: the source's `gtid_executed` once it was verified read-only. It is stored as the server returned
+                          it, so that an unparsable set is reported as `InvalidGTID`. An empty set is valid (PF-FEN-04).
+                        type: string
+                      intentTime:
+                        description: When the intent was recorded. The fence's deadline is measured from this time.
+                        type: string
+                      sourceServerUUID:
+                        description: The `server_uuid` of the fenced server.
+                        type: string
+                      state:
+                        description: "`Intended` before any statement is sent, `Applied` once the fence is verified."
+                        type: string
+                      warnings:
+                        description: >-
+                          Warnings from the probes around the fence. They are copied to
+                          `promotion.warnings`.
+                        items:
+                          description: A warning attached to an outcome (`result.warnings`).
+                          type: string
+                        type: array
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  lagWait:
+                    description: The wait for the target to catch up.
+                    properties:
+                      catchUpTime:
+                        description: When the target had applied the fenced set.
+                        type: string
+                      startTime:
+                        description: When the wait started. `maxLagWait` is measured from this time.
+                        type: string
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  message:
+                    description: A human-readable message.
+                    type: string
+                  phase:
+                    description: The current phase.
+                    type: string
+                  promotion:
+                    description: The target's promotion.
+                    properties:
+                      confirmationTime:
+                        description: When the promotion was confirmed.
+                        type: string
+                      intentTime:
+                        description: When the intent was recorded.
+                        type: string
+                      state:
+                        description: "`Intended` before any statement is sent, `Confirmed` once the promotion is verified on the server."
+                        type: string
+                      targetServerUUID:
+                        description: The `server_uuid` of the promoted server.
+                        type: string
+                      warnings:
+                        description: >-
+                          The run's warnings, kept here so that the status writer has them for the
+                          terminal record.
+                        items:
+                          description: A warning attached to an outcome (`result.warnings`).
+                          type: string
+                        type: array
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  result:
+                    description: How the run ended.
+                    properties:
+                      completionTime:
+                        description: When the run ended.
+                        type: string
+                      outcome:
+                        description: The state in which the run left the group.
+                        type: string
+                      reason:
+                        description: Why a run ended (`result.reason`) or rolls back (`rollback.reason`).
+                        type: string
+                      warnings:
+                        description: Warnings attached to the outcome.
+                        items:
+                          description: A warning attached to an outcome (`result.warnings`).
+                          type: string
+                        type: array
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  revision:
+                    description: The number of times that the run has updated this record.
+                    type: integer
+                  rollback:
+                    description: The rollback.
+                    properties:
+                      detail:
+                        description: A human-readable explanation.
+                        type: string
+                      intentTime:
+                        description: When the rollback was decided. Its deadline is measured from this time.
+                        type: string
+                      reason:
+                        description: The reason for the rollback.
+                        type: string
+                      target:
+                        description: >-
+                          The target's state after the rollback. Absent until the promoter has restored
+                          the target.
+                        properties:
+                          replicating:
+                            description: Whether replication is running on the target.
+                            type: boolean
+                          superReadOnly:
+                            description: Whether the target has `super_read_only=ON`.
+                            type: boolean
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  runID:
+                    description: The run's ID.
+                    type: string
+                  settings:
+                    description: The settings for this run, fixed when the request was accepted (PF-SET-02).
+                    properties:
+                      dragonfly:
+                        description: >-
+                          The cache settings. Absent if the group had no cache when the request was
+                          accepted.
+                        properties:
+                          maxSyncWait:
+                            description: >-
+                              The timeout for the target cache to reach the source cache's replication
+                              offset, 1s to 10m.
+                            type: string
+                          onSyncTimeout:
+                            description: What to do when the target cache does not catch up in time.
+                            type: string
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      drainTimeout:
+                        description: The timeout for killing application sessions on the source, 1s to 10m.
+                        type: string
+                      endBlockers:
+                        description: >-
+                          Whether the run starts despite blocking sessions, which the fence then kills.
+                          Omitted when false (PF-OBS-06).
+                        type: boolean
+                      fenceGrace:
+                        description: >-
+                          How long the fence waits for blocking sessions before it kills them. Omitted
+                          when it is the default (PF-OBS-06).
+                        type: string
+                      maxLagAtFence:
+                        description: |-
+                          The maximum replication lag of the target at which the source is fenced. Omitted when it is the default
+                          (PF-OBS-06).
+                        type: string
+                      maxLagWait:
+                        description: The timeout for the target to apply the fenced source's GTID set, 1s to 1h.
+                        type: string
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  sourceSite:
+                    description: The primary that the run demotes. Set when the claim is taken.
+                    type: string
+                  startTime:
+                    description: When the run ID was assigned.
+                    type: string
+                  targetSite:
+                    description: The site to promote.
+                    type: string
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              plannedFailoverDryRun:
+                description: The result of the latest dry run (X-DRY-01).
+                properties:
+                  findings:
+                    description: The findings, with blocking findings first.
+                    items:
+                      description: A finding of a preflight check.
+                      properties:
+                        check:
+                          description: The check that produced the finding.
+                          enum:
+                          - Request
+                          - Claim
+                          - TargetLagging
+                          - FenceWouldBlock
+                          - FenceBlockedSemiSync
+                          - BackupLockHeld
+                          - TableLockHeld
+                          - LongTransaction
+                          - PreparedTransactions
+                          - SemiSyncAckMissing
+                          - BinaryLogUnusable
+                          - FollowersNeedReclone
+                          - EventsDisabled
+                          - PrivilegeMissing
+                          - ReplicationLoginFails
+                          - ApiRightMissing
+                          - ProgramSilent
+                          - NotVisible
+                          type: string
+                        code:
+                          description: >-
+                            The code of the site's problem, if the finding is one of
+                            `status.sites[].problems`.
+                          type: string
+                        detail:
+                          description: >-
+                            A description of the finding. The text does not change while the finding
+                            persists.
+                          type: string
+                        seconds:
+                          description: How long the condition has lasted, in seconds.
+                          format: int64
+                          minimum: 0
+                          type: integer
+                        session:
+                          description: The connection ID of the affected session.
+                          format: int64
+                          minimum: 0
+                          type: integer
+                        severity:
+                          description: Whether the finding prevents a run from starting.
+                          enum:
+                          - Blocks
+                          - Warns
+                          type: string
+                        site:
+                          description: The affected site.
+                          type: string
+                        user:
+                          description: The user name of the affected session.
+                          type: string
+                      required:
+                      - check
+                      - detail
+                      - severity
+                      type: object
+                    type: array
+                  missingTransactions:
+                    description: >-
+                      The number of source transactions that the target had not applied when both
+                      were probed.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  request:
+                    description: >-
+                      The annotation value that this result is for, exactly as it was read. A value
+                      that is too long is truncated.
+                    type: string
+                  sourceSite:
+                    description: The current primary, if exactly one site is writable.
+                    type: string
+                  targetLagMilliseconds:
+                    description: |-
+                      An upper bound on the target's replication lag, in milliseconds. Absent if the target did not apply the source's
+                      transactions within `maxLagAtFence`.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  targetSite:
+                    description: The site that would become the primary.
+                    type: string
+                  time:
+                    description: When the dry run completed.
+                    format: date-time
+                    type: string
+                required:
+                - request
+                - targetSite
+                - time
+                type: object
+              plannedFailoverHold:
+                description: >-
+                  The automation hold, which suspends automatic failover and repairs until it is
+                  acknowledged (PF-HLD-01).
+                properties:
+                  ambiguousSites:
+                    description: "The sites in doubt: the target, the source, and every site that the failing step classified."
+                    items:
+                      description: The name of a site, from `spec.sites[].name`.
+                      type: string
+                    type: array
+                  holdTime:
+                    description: When the hold began.
+                    format: date-time
+                    type: string
+                  reason:
+                    description: The reason that the run ended.
+                    enum:
+                    - InvalidAnnotation
+                    - UnknownSite
+                    - TargetNotPromotable
+                    - AlreadyActive
+                    - TargetUnhealthy
+                    - KeyringRotation
+                    - CooldownActive
+                    - ConcurrentOperation
+                    - InvalidFailoverState
+                    - Canceled
+                    - UnexpectedActiveSite
+                    - DivergentTarget
+                    - ManualRecoveryPending
+                    - AdmissionTimeout
+                    - AuthorityChanged
+                    - LegacyRunRefused
+                    - FenceFailed
+                    - SourceLost
+                    - SourceUnfenced
+                    - TargetLost
+                    - ForeignWritable
+                    - PeerUnreadable
+                    - LagTimeout
+                    - InvalidGTID
+                    - DragonflySyncTimeout
+                    - DragonflyPromotionFailed
+                    - TargetChanged
+                    - PromotionAborted
+                    - PromotionUnconfirmed
+                    - ManagerUnavailable
+                    - StatusStalled
+                    - ExecuteFailed
+                    - InternalError
+                    type: string
+                  runID:
+                    description: The run that caused the hold.
+                    format: uuid
+                    type: string
+                  sourceSite:
+                    description: The run's source.
+                    type: string
+                  targetSite:
+                    description: The run's target.
+                    type: string
+                required:
+                - ambiguousSites
+                - holdTime
+                - reason
+                - runID
+                - targetSite
+                type: object
+              reassert:
+                description: >-
+                  The latest re-assert, which made a primary that was left read-only writable
+                  again (PF-HEA-02).
+                properties:
+                  runID:
+                    description: |-
+                      The planned failover that applied the fence. Absent if the site was chosen from the failover record or the write
+                      lease.
+                    format: uuid
+                    type: string
+                  serverUUID:
+                    description: The site's `server_uuid`.
+                    format: uuid
+                    type: string
+                  site:
+                    description: The site that is made writable again.
+                    type: string
+                  state:
+                    description: "`Intended` until the site is verified writable, then `Applied`."
+                    enum:
+                    - Intended
+                    - Applied
+                    - Confirmed
+                    - Succeeded
+                    - Failed
+                    type: string
+                  time:
+                    description: When the intent was recorded.
+                    format: date-time
+                    type: string
+                required:
+                - serverUUID
+                - site
+                - state
+                - time
+                type: object
+              reclone:
+                description: The latest reclone of a site.
+                properties:
+                  attempts:
+                    description: The number of clone attempts.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  completionTime:
+                    description: When the reclone ended.
+                    format: date-time
+                    type: string
+                  discardedGtid:
+                    description: >-
+                      The errant transactions that the reclone discards. Absent if there were none,
+                      or if the GTID set is too long.
+                    type: string
+                  discardedTransactionCount:
+                    description: The number of discarded transactions.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  donor:
+                    description: The site that the data is cloned from. Absent until a donor is chosen.
+                    type: string
+                  leastTransactionCount:
+                    description: |-
+                      The number of transactions that the donor had when the latest attempt started. A site with fewer has an
+                      incomplete clone.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  message:
+                    description: A human-readable message.
+                    type: string
+                  phase:
+                    description: The current phase.
+                    enum:
+                    - Preparing
+                    - Cloning
+                    - Rejoining
+                    - Succeeded
+                    - Failed
+                    type: string
+                  serverUUID:
+                    description: The site's `server_uuid`.
+                    format: uuid
+                    type: string
+                  site:
+                    description: The site whose data is replaced.
+                    type: string
+                  startTime:
+                    description: When the reclone was requested.
+                    format: date-time
+                    type: string
+                required:
+                - phase
+                - serverUUID
+                - site
+                - startTime
+                type: object
+              semiSync:
+                description: The state of semi-synchronous replication.
+                properties:
+                  ackers:
+                    description: Every site that may acknowledge commits.
+                    items:
+                      description: The name of a site, from `spec.sites[].name`.
+                      type: string
+                    type: array
+                  excluded:
+                    description: |-
+                      The sites that cannot acknowledge, and whose earlier acknowledgements other sites cover. An emergency failover
+                      does not wait for these. It counts every other PrimaryCandidate and DisasterRecovery site as a possible
+                      acknowledger.
+                    items:
+                      description: The name of a site, from `spec.sites[].name`.
+                      type: string
+                    type: array
+                  inForce:
+                    description: >-
+                      The primary whose commits are verified to wait for acknowledgements. Absent
+                      until that is verified.
+                    properties:
+                      serverUUID:
+                        description: The primary's `server_uuid`.
+                        format: uuid
+                        type: string
+                      waitCount:
+                        description: How many acknowledgements each commit waits for.
+                        format: int64
+                        minimum: 0
+                        type: integer
+                    required:
+                    - serverUUID
+                    - waitCount
+                    type: object
+                required:
+                - ackers
+                type: object
+              sites:
+                description: The observed state of each site.
+                items:
+                  description: The observed state of a site.
+                  properties:
+                    divergentGtid:
+                      description: "The site's errant transactions: the GTIDs that the primary does not have."
+                      type: string
+                    divergentTail:
+                      description: |-
+                        Whether a former primary's errant transactions may have been acknowledged to clients
+                        (`status.sites[].divergentTail`).
+                      enum:
+                      - never-acknowledged
+                      - acknowledged-possible
+                      type: string
+                    divergentTransactionCount:
+                      description: The number of errant transactions.
+                      format: int64
+                      minimum: 0
+                      type: integer
+                    gtidExecuted:
+                      description: The server's `gtid_executed`.
+                      type: string
+                    lastSeen:
+                      description: When the server last responded.
+                      format: date-time
+                      type: string
+                    message:
+                      description: The error from the last probe or step.
+                      type: string
+                    name:
+                      description: The site's name.
+                      type: string
+                    problems:
+                      description: Problems that prevent the site from fulfilling its role, each with a fix.
+                      items:
+                        description: One problem of a site.
+                        properties:
+                          code:
+                            description: The kind of problem, in CamelCase. Later releases may add codes.
+                            type: string
+                          message:
+                            description: The problem, the evidence and the fix.
+                            type: string
+                          since:
+                            description: >-
+                              When the problem was first seen. Only set for a problem that one probe of the
+                              server cannot rule out.
+                            format: date-time
+                            type: string
+                          transactionCount:
+                            description: "For a setting that skips changes: how many transactions the site had executed before the setting took effect."
+                            format: int64
+                            minimum: 0
+                            type: integer
+                          unfitFor:
+                            description: The jobs that the problem disqualifies the site from.
+                            items:
+                              description: A job that a failover or a repair can give to a site.
+                              enum:
+                              - Source
+                              - Target
+                              - Replica
+                              - Acknowledger
+                              - Donor
+                              type: string
+                            type: array
+                        required:
+                        - code
+                        - message
+                        type: object
+                      type: array
+                    recoveryState:
+                      description: The recovery state of a former primary (`status.sites[].recoveryState`).
+                      enum:
+                      - RecoveryInProgress
+                      - RecoveryBlocked
+                      - NeedsReclone
+                      type: string
+                    replicating:
+                      description: Whether both replication threads are running.
+                      type: boolean
+                    secondsBehindSource:
+                      description: |-
+                        The replica's lag in seconds: its own estimate, or the age of the oldest transaction that it has not received,
+                        if that is more.
+                      format: int64
+                      minimum: 0
+                      type: integer
+                    semiSyncProblem:
+                      description: "Why `spec.durability: SemiSync` is not in effect on this site, and how to fix it."
+                      type: string
+                    serverUUID:
+                      description: The `server_uuid` of the server that responded.
+                      format: uuid
+                      type: string
+                    servesReads:
+                      description: |-
+                        Whether the site receives read traffic. It must be read-only and replicating from the primary, with both threads
+                        running and its lag within the limit (PF-TOP-05).
+                      type: boolean
+                    sidecarCertificateEnd:
+                      description: |-
+                        The earliest expiry time of the certificates that authenticate the site's sidecar and the controllers to each
+                        other.
+                      format: date-time
+                      type: string
+                    sidecarProblem:
+                      description: "Why a candidate's sidecar is not ready: it is unreachable, or it reports a missing prerequisite."
+                      type: string
+                    sourceConvergenceReason:
+                      description: The reason for a replica's convergence state.
+                      enum:
+                      - DirectSource
+                      - SourceMismatch
+                      - ProbeFailed
+                      - MutationFailed
+                      - GTIDDiverged
+                      - TransactionsPurged
+                      - Recloning
+                      - RecloneFailed
+                      type: string
+                    sourceConvergenceState:
+                      description: >-
+                        Whether a replica replicates directly from the primary
+                        (`status.sites[].sourceConvergenceState`).
+                      enum:
+                      - Converged
+                      - Pending
+                      - Blocked
+                      type: string
+                    sourceDelaySeconds:
+                      description: The intended lag of a delayed replica (`SOURCE_DELAY`), in seconds.
+                      format: int64
+                      minimum: 0
+                      type: integer
+                    sourceHost:
+                      description: The replication source, as `host:port`.
+                      type: string
+                    state:
+                      description: The state of the site's MySQL server.
+                      enum:
+                      - unknown
+                      - writable
+                      - read-only
+                      - unreachable
+                      - saturated
+                      type: string
+                    topologyGeneration:
+                      description: "`status.topologyGeneration` when the last successful probe began."
+                      format: int64
+                      minimum: 0
+                      type: integer
+                  required:
+                  - name
+                  - state
+                  type: object
+                type: array
+              topologyGeneration:
+                description: |-
+                  The number of times that the primary has changed. Deployment holds taken at an earlier generation are revoked
+                  (PF-TOP-07).
+                format: int64
+                minimum: 0
+                type: integer
+              unattributedFence:
+                description: |-
+                  A fence that remained after a planned failover but cannot be attributed to it. Only an administrator can lift it
+                  (PF-HEA-01).
+                properties:
+                  liftTime:
+                    description: >-
+                      When a site was seen to accept writes again. From then on, this entry has no
+                      effect.
+                    format: date-time
+                    type: string
+                  runID:
+                    description: The run's ID.
+                    format: uuid
+                    type: string
+                  site:
+                    description: >-
+                      The fenced site. Absent when the run record does not name it, in which case it
+                      may be any site.
+                    type: string
+                  time:
+                    description: When the run ended.
+                    format: date-time
+                    type: string
+                required:
+                - runID
+                - time
+                type: object
+              unconfirmedPromotion:
+                description: >-
+                  A target that a planned failover may have made writable but could not confirm
+                  (PF-HEA-03).
+                properties:
+                  baseline:
+                    description: >-
+                      The failover record that was current at the time. This entry applies only while
+                      that record is unchanged.
+                    properties:
+                      target:
+                        description: The site that the failover promoted.
+                        type: string
+                      time:
+                        description: When that failover was confirmed.
+                        format: date-time
+                        type: string
+                    type: object
+                  runID:
+                    description: The run's ID.
+                    format: uuid
+                    type: string
+                  target:
+                    description: The run's target site.
+                    type: string
+                  time:
+                    description: When the run ended.
+                    format: date-time
+                    type: string
+                required:
+                - runID
+                - target
+                - time
+                type: object
+            type: object
+            x-kubernetes-map-type: atomic
+        required:
+        - spec
+        title: MysqlFailoverGroup
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}

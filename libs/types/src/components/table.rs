@@ -1,0 +1,184 @@
+//! The table of components. After a change, run `cargo xtask schema`.
+
+use super::Credential::{Mysql, Replication, Sidecars};
+use super::{Component, DryRunCheck, Feature, Permission, Resource};
+
+/// Every controller.
+pub const CONTROLLERS: [Component; 8] = [
+    Component {
+        name: "admission",
+        purpose: "Turns annotations into requests.",
+        credentials: &[],
+        permissions: &[
+            WATCH_GROUPS,
+            grant(GROUPS, &["patch"], "Removes the annotations that it has handled."),
+            grant(
+                LEASES,
+                &["list", "watch", "delete"],
+                "Deletes expired deployment holds.",
+            ),
+            EMIT_EVENTS,
+        ],
+    },
+    Component {
+        name: "status-writer",
+        purpose: "Writes the run record.",
+        credentials: &[],
+        permissions: &[
+            WATCH_GROUPS,
+            grant(GROUPS, &["patch"], "Writes the run's annotations.").required(),
+            grant(STATUS, &["update"], WRITES_RECORD).required(),
+            grant(STATUS, &["patch"], WRITES_RECORD),
+            grant(LEASES, &["list"], "Checks for deployment holds before a run starts."),
+            EMIT_EVENTS.optional(),
+        ],
+    },
+    Component {
+        name: "fencer",
+        purpose: "Fences, drains and unfences the source.",
+        credentials: &[Mysql, Replication],
+        permissions: &[READ_RECORD, TRANSFER_WRITE_LEASE],
+    },
+    Component {
+        name: "lag-watcher",
+        purpose: "Waits for the target to catch up.",
+        credentials: &[Mysql, Replication],
+        permissions: &[READ_RECORD],
+    },
+    Component {
+        name: "promoter",
+        purpose: "Promotes the target.",
+        credentials: &[Mysql, Replication],
+        permissions: &[READ_RECORD, TRANSFER_WRITE_LEASE],
+    },
+    Component {
+        name: "dragonfly-promoter",
+        purpose: "Promotes the cache.",
+        credentials: &[Mysql],
+        permissions: &[
+            WATCH_GROUPS,
+            grant(STATUS, &["update"], "Records the intent to promote a cache.").optional(),
+            grant(STATUS, &["patch"], "Maintains status.dragonfly.").optional(),
+            grant(PODS, &["get", "list", "patch"], "Maintains the cache pods' labels.").optional(),
+            grant(
+                SECRETS,
+                &["get"],
+                "Reads the Secrets in spec.dragonfly.auth. If this rule is too broad, bind a Role in each namespace instead.",
+            ),
+            EMIT_EVENTS.optional(),
+        ],
+    },
+    Component {
+        name: "topology-manager",
+        purpose: "Probes and repairs the sites.",
+        credentials: &[Mysql, Replication, Sidecars],
+        permissions: &[
+            WATCH_GROUPS,
+            grant(GROUPS, &["patch"], "Removes the reclone annotation before a reclone."),
+            grant(STATUS, &["update"], "Takes a group's claim to repair it.").required(),
+            grant(STATUS, &["patch"], "Records the observed state of the sites.").required(),
+            EMIT_EVENTS.optional(),
+            grant(LEASES, WRITE_LEASE_VERBS, "Transfers and revokes the write lease."),
+        ],
+    },
+    Component {
+        name: "publisher",
+        purpose: "Labels pods and publishes DNS records.",
+        credentials: &[],
+        permissions: &[
+            WATCH_GROUPS,
+            grant(PODS, &["get", "list", "patch"], "Maintains the pods' role labels.").optional(),
+            grant(
+                DNS_ENDPOINTS,
+                &["get", "create", "patch"],
+                "Maintains the DNS record. Server-side apply needs `create` if the object does not exist yet.",
+            )
+            .for_feature(Feature::ExternalDns),
+            grant(SECRETS, &["get"], "Reads the key for DNS updates.").for_feature(Feature::DnsUpdates),
+            grant(NODES, &["list", "patch"], "Taints the nodes of read-only sites.").for_feature(Feature::NodeTaints),
+        ],
+    },
+];
+
+/// The sidecar. It gets its credentials from the pod that it runs in.
+pub const SIDECAR: Component = Component {
+    name: "sidecar",
+    purpose: "Runs next to one MySQL server.",
+    credentials: &[],
+    permissions: &[
+        grant(GROUPS, &["get"], "Reads its group."),
+        grant(
+            LEASES,
+            WRITE_LEASE_VERBS,
+            "Renews its group's write lease. Bind this role only in the groups' namespaces.",
+        ),
+    ],
+};
+
+/// The permission that every controller has in the controllers' own namespace.
+pub const LEADER_ELECTION: Permission = grant(
+    LEASES,
+    &["get", "list", "watch", "create", "patch"],
+    "Each controller's pods elect their leader with a Lease.",
+);
+
+const WATCH_GROUPS: Permission = grant(GROUPS, &["get", "list", "watch"], "Watches groups.").required();
+const READ_RECORD: Permission = grant(GROUPS, &["get"], "Reads the run record before acting.").required();
+const EMIT_EVENTS: Permission = grant(EVENTS, &["create", "patch"], "Emits Events.");
+const TRANSFER_WRITE_LEASE: Permission = grant(
+    LEASES,
+    WRITE_LEASE_VERBS,
+    "Writes a group's write lease just before making a server writable.",
+);
+
+const WRITE_LEASE_VERBS: &[&str] = &["get", "create", "patch"];
+const WRITES_RECORD: &str = "Writes the run record.";
+
+const GROUPS: Resource = resource("shipstream.io", "mysqlfailovergroups");
+const STATUS: Resource = Resource {
+    subresource: "status",
+    ..GROUPS
+};
+const LEASES: Resource = resource("coordination.k8s.io", "leases");
+const EVENTS: Resource = resource("events.k8s.io", "events");
+const DNS_ENDPOINTS: Resource = resource("externaldns.k8s.io", "dnsendpoints");
+const PODS: Resource = resource("", "pods");
+const SECRETS: Resource = resource("", "secrets");
+const NODES: Resource = resource("", "nodes");
+
+const fn resource(group: &'static str, name: &'static str) -> Resource {
+    Resource {
+        group,
+        name,
+        subresource: "",
+    }
+}
+
+/// A permission that a dry run does not check.
+const fn grant(resource: Resource, verbs: &'static [&'static str], reason: &'static str) -> Permission {
+    Permission {
+        resource,
+        verbs,
+        reason,
+        check: DryRunCheck::Skipped,
+        feature: None,
+    }
+}
+
+impl Permission {
+    const fn required(mut self) -> Self {
+        self.check = DryRunCheck::Required;
+        self
+    }
+
+    const fn optional(mut self) -> Self {
+        self.check = DryRunCheck::Optional;
+        self
+    }
+
+    /// A dry run warns if a group uses the feature and the permission is missing.
+    const fn for_feature(mut self, feature: Feature) -> Self {
+        self.feature = Some(feature);
+        self.optional()
+    }
+}
