@@ -8,9 +8,11 @@
 //! Generation fails on a value that no deployed binary produces, because users would look for it in vain.
 
 mod lines;
+mod macros;
 pub(crate) mod parts;
 mod producers;
 mod scan;
+mod source;
 mod spec;
 
 use std::collections::BTreeMap;
@@ -48,15 +50,15 @@ pub(crate) fn run(workspace: &Workspace, options: &Generated) -> anyhow::Result<
 }
 
 fn reference(workspace: &Workspace) -> anyhow::Result<String> {
-    let crates = scan::crates(workspace)?;
-    producers::check(&crates)?;
-    producers::check_pairs(workspace, &crates)?;
+    let sources = source::read_deployed(workspace)?;
+    producers::check(&sources)?;
+    producers::check_pairs(workspace, &sources)?;
     let mut text = INTRODUCTION.to_owned();
     text += &words();
     text += &events();
-    text += &metrics(&scan::metrics(&crates)?)?;
-    text += &annotations(&scan::annotations(&crates)?);
-    text += &log_lines(&scan::log_lines(&crates, PLANNED_FAILOVER_MARKER))?;
+    text += &metrics(&scan::metrics(&sources)?)?;
+    text += &annotations(&scan::annotations(&sources)?);
+    text += &log_lines(&scan::log_lines(&sources, PLANNED_FAILOVER_MARKER)?)?;
     Ok(text)
 }
 
