@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bloodraven_mysql::{Administrator, AdministratorError, ClientTls, MysqlOptions};
 use bloodraven_ports::{Password, ServerAddress};
-use bloodraven_prerequisites::wire::{Encryption, PROTOCOL, Reply, Request, Target};
+use bloodraven_prerequisites::wire::{CertifyError, Encryption, PROTOCOL, Reply, Request, Target};
 use bloodraven_types::tls::TlsMode;
 use tokio::runtime::Runtime;
 
@@ -80,7 +80,7 @@ async fn answer(sessions: &mut BTreeMap<String, Administrator>, request: Request
             Reply::Done(Vec::new())
         }
         Request::Certify(order) => {
-            Reply::Certified(certificates::certify(&order).map_err(|error| format!("{error:#}")))
+            Reply::Certified(certificates::certify(&order).map_err(|error| CertifyError(format!("{error:#}"))))
         }
     }
 }

@@ -1,5 +1,6 @@
 //! `cancel`: cancels a planned failover that has not started.
 
+use anyhow::{Context as _, bail};
 use bloodraven_types::annotation::{CANCEL, PLANNED_FAILOVER};
 use bloodraven_types::{Group, Phase, RunId};
 
@@ -48,21 +49,21 @@ pub(crate) async fn run(server: &Server, options: &Cancel) -> anyhow::Result<u8>
 }
 
 /// Determines how to cancel the waiting request, or why there is none to cancel.
-pub(crate) fn withdrawable(group: &Group) -> Result<Withdrawal<'_>, String> {
+pub(crate) fn withdrawable(group: &Group) -> anyhow::Result<Withdrawal<'_>> {
     let name = &group.key.name;
     match group.run().filter(|run| !run.phase.is_terminal()) {
         // A deferred run is canceled by removing its annotation.
         Some(run) if run.phase == Phase::Deferred => {}
         Some(run) if run.phase == Phase::Admitting => return Ok(Withdrawal::Run(run.run_id)),
         Some(run) => {
-            return Err(format!(
+            bail!(
                 "run {} to {} has started (phase {}) and cannot be canceled; follow it with: kubectl bloodraven \
                  status {name}",
                 run.run_id, run.target_site, run.phase
-            ));
+            );
         }
         None => {}
     }
     let asked = group.annotation(PLANNED_FAILOVER).map(Withdrawal::Request);
-    asked.ok_or_else(|| format!("no planned failover is pending for {}", group.key))
+    asked.with_context(|| format!("no planned failover is pending for {}", group.key))
 }

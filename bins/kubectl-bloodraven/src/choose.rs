@@ -1,5 +1,6 @@
 //! `choose`: selects the site to promote when an emergency failover is waiting because every choice risks data loss.
 
+use anyhow::{Context as _, bail};
 use bloodraven_types::annotation::EMERGENCY_CHOICE;
 use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
@@ -51,15 +52,15 @@ pub(crate) async fn run(server: &Server, options: &Choose) -> anyhow::Result<u8>
 }
 
 /// Checks that the current emergency failover can be unblocked by choosing `site`, and describes the data loss.
-pub(crate) fn validate_choice(group: &Group, site: &SiteName) -> Result<Choice, String> {
+pub(crate) fn validate_choice(group: &Group, site: &SiteName) -> anyhow::Result<Choice> {
     let run = group.status.emergency.as_deref().filter(|run| !run.phase.is_terminal());
-    let run = run.ok_or_else(|| format!("{} has no emergency failover in progress", group.key))?;
+    let run = run.with_context(|| format!("{} has no emergency failover in progress", group.key))?;
     match group.site(site).map(|site| site.role) {
         Some(SiteRole::PrimaryCandidate) => {}
         Some(role @ (SiteRole::DisasterRecovery | SiteRole::ReadOnly)) => {
-            return Err(format!("{site} is a {role} site and is never promoted"));
+            bail!("{site} is a {role} site and is never promoted")
         }
-        None => return Err(format!("{} has no site {site}", group.key)),
+        None => bail!("{} has no site {site}", group.key),
     }
     let loss = match run.wait_reason {
         Some(EmergencyWaitReason::AckersSilent) => {
@@ -79,19 +80,18 @@ pub(crate) fn validate_choice(group: &Group, site: &SiteName) -> Result<Choice, 
             | EmergencyWaitReason::InvalidGTID,
         ) => describe_loss(run, site),
         Some(EmergencyWaitReason::LeaseUnreachable) => {
-"any transactions that only the former primary has. Without a write Lease, confirm only if every unreachable server \
- is stopped or has its sidecar and guard".to_owned()
-}
-// The target is applying its relay log, which may take an hour.
-None if run.phase == EmergencyPhase::DrainingRelay => describe_loss(run, site),
-        Some(reason) => {
-            return Err(format!(
-                "the emergency failover is waiting ({reason}), and choosing a site does not resolve that; see: \
-                 kubectl bloodraven explain {}",
-                group.key.name
-            ));
+            "any transactions that only the former primary has. Without a write Lease, confirm only if every \
+             unreachable server is stopped or has its sidecar and guard"
+                .to_owned()
         }
-        None => return Err("the emergency failover is not waiting for an administrator".to_owned()),
+        // The target is applying its relay log, which may take an hour.
+        None if run.phase == EmergencyPhase::DrainingRelay => describe_loss(run, site),
+        Some(reason) => bail!(
+            "the emergency failover is waiting ({reason}), and choosing a site does not resolve that; see: kubectl \
+             bloodraven explain {}",
+            group.key.name
+        ),
+        None => bail!("the emergency failover is not waiting for an administrator"),
     };
     let loss = if loss.is_empty() {
         "no known transactions".to_owned()
@@ -200,7 +200,7 @@ mod tests {
     /// An invalid choice is refused with a reason.
     #[test]
     fn a_choice_without_a_question_is_refused() {
-        let problem = |group: &Group, site: &str| validate_choice(group, &site.into()).unwrap_err();
+        let problem = |group: &Group, site: &str| validate_choice(group, &site.into()).unwrap_err().to_string();
         assert!(problem(&Fixture::idle().group(), "pdx").contains("no emergency"));
         let group = waits("IncomparableCandidates");
         assert!(problem(&group, "ord").contains("never promoted"));

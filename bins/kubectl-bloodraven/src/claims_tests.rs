@@ -126,7 +126,7 @@ fn a_refused_claim_names_its_holder() {
 fn only_the_own_hold_is_renewed() {
     let group = Fixture::idle().status("topologyGeneration", json!(3)).group();
     let lease = stored(&group, "ci");
-    assert_eq!(check_renewable(&lease, &request("ci"), &group), Ok(()));
+    check_renewable(&lease, &request("ci"), &group).unwrap();
     let other = check_renewable(&lease, &request("another"), &group).unwrap_err();
     let moved = Fixture::idle().status("topologyGeneration", json!(4)).group();
     let revoked = check_renewable(&lease, &request("ci"), &moved).unwrap_err();
@@ -136,7 +136,7 @@ fn only_the_own_hold_is_renewed() {
     let mut foreign = lease.clone();
     foreign.metadata.labels = None;
     let foreign = check_renewable(&foreign, &request("ci"), &group).unwrap_err();
-    insta::assert_snapshot!([other, revoked, earlier, foreign].join("\n"));
+    insta::assert_snapshot!([other, revoked, earlier, foreign].map(|error| error.to_string()).join("\n"));
 }
 
 /// The hold message, and the usage errors, which name the invalid argument and its valid form. spec: PF-TOP-07

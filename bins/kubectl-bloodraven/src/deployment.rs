@@ -7,7 +7,7 @@
 //! The second read makes this safe. A run records its admission before it lists the Leases, so if a hold and a run
 //! race, at least one sees the other.
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use bloodraven_crd::{HoldError, HoldRequest, read_hold};
 use bloodraven_failover::ownership::hold::{is_revoked, stability};
 use bloodraven_types::hold::DeploymentHold;
@@ -106,7 +106,7 @@ pub(crate) async fn acquire_hold(server: &Server, name: &str, request: &HoldRequ
             None => (request.lease(&group, clock::now())?, false),
             Some(found) => match check_renewable(&found, request, &group) {
                 Ok(()) => (request.renewed(found, clock::now()), true),
-                Err(problem) => return Ok(HoldResult::Refused(problem)),
+                Err(problem) => return Ok(HoldResult::Refused(problem.to_string())),
             },
         };
         let written = if renewed {
@@ -123,7 +123,7 @@ pub(crate) async fn acquire_hold(server: &Server, name: &str, request: &HoldRequ
         }
         return Ok(HoldResult::Held { renewed });
     }
-    anyhow::bail!("the Lease kept changing, so the state of the hold is unknown; try again")
+    bail!("the Lease kept changing, so the state of the hold is unknown; try again")
 }
 
 /// Releases the hold if the requester owns it. Otherwise returns the reason why it was not released.
@@ -142,30 +142,30 @@ pub(crate) async fn release_hold(server: &Server, request: &HoldRequest, name: &
             return Ok(None);
         }
     }
-    anyhow::bail!("the Lease kept changing, so the state of the hold is unknown; try again")
+    bail!("the Lease kept changing, so the state of the hold is unknown; try again")
 }
 
 /// Checks that the requester may renew the existing Lease.
-pub(crate) fn check_renewable(found: &Lease, request: &HoldRequest, group: &Group) -> Result<(), String> {
+pub(crate) fn check_renewable(found: &Lease, request: &HoldRequest, group: &Group) -> anyhow::Result<()> {
     let Some(hold) = read_hold(found) else {
         let name = found.metadata.name.clone().unwrap_or_default();
-        return Err(format!("Lease {name} exists but is not a deployment hold"));
+        bail!("Lease {name} exists but is not a deployment hold");
     };
     if hold.holder != request.holder {
-        return Err(held_by_other_message(&hold));
+        bail!(held_by_other_message(&hold));
     }
     if !hold.is_about(&group.key, &group.uid) {
-        return Err(format!(
+        bail!(
             "Lease {} belongs to an earlier group with the same name; delete it",
             hold.name
-        ));
+        );
     }
     if is_revoked(&hold, group) {
-        return Err(format!(
+        bail!(
             "the hold is revoked: the primary has changed since it was acquired (topology generation {}, now {}); \
              stop the deployment, check which site is the primary, and acquire the hold again",
             hold.topology_generation, group.status.topology_generation
-        ));
+        );
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bloodraven_prerequisites::{
-    BREAK_ON_RESTART, Finding, Objects, Pods, Severity, Survey, clocks, judge_group, needs, server_certificates, worst,
+    BREAK_ON_RESTART, Finding, LookupError, Objects, Pods, Severity, Survey, clocks, judge_group, needs, server_certificates, worst,
 };
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::enums::SiteRole;
@@ -156,7 +156,7 @@ async fn run_controller_checks(server: &Server, group: &Group, objects: &mut Obj
 async fn pods(server: &Server, group: &Group) -> Result<BTreeMap<SiteName, Pods>, kube::Error> {
     let mut found = BTreeMap::new();
     for site in &group.spec.sites {
-        let pods = site_pods(server, group, (&site.name, "mysql"), &site.pod_selector).await?;
+        let pods = site_pods(server, group, &site.name, "mysql", &site.pod_selector).await?;
         let is_primary = |pod: &&Pod| pod.label("shipstream.io/role") == Some("primary");
         let counted = Pods {
             count: pods.len(),
@@ -171,7 +171,8 @@ async fn pods(server: &Server, group: &Group) -> Result<BTreeMap<SiteName, Pods>
 async fn site_pods(
     server: &Server,
     group: &Group,
-    (site, program): (&SiteName, &str),
+    site: &SiteName,
+    program: &str,
     own: &BTreeMap<String, String>,
 ) -> Result<Vec<Pod>, kube::Error> {
     let selector = if own.is_empty() {
@@ -195,7 +196,7 @@ async fn protected_caches(server: &Server, group: &Group) -> Result<BTreeMap<Sit
         else {
             continue;
         };
-        let pods = site_pods(server, group, (&site.name, "dragonfly"), &cache.pod_selector).await?;
+        let pods = site_pods(server, group, &site.name, "dragonfly", &cache.pod_selector).await?;
         let is_protected = pods
             .iter()
             .filter_map(|pod| pod.sets_dragonfly_flag(BREAK_ON_RESTART))
@@ -234,11 +235,11 @@ async fn endpoint(server: &Server, group: &Group) -> Result<Option<Vec<String>>,
 }
 
 /// Resolves a host name with this machine's resolver.
-async fn resolved(hostname: &str) -> Result<Vec<IpAddr>, String> {
+async fn resolved(hostname: &str) -> Result<Vec<IpAddr>, LookupError> {
     match tokio::time::timeout(DNS_LOOKUP_TIMEOUT, tokio::net::lookup_host((hostname, 0))).await {
         Ok(Ok(found)) => Ok(found.map(|address| address.ip()).collect()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no response within {DNS_LOOKUP_TIMEOUT:?}")),
+        Ok(Err(error)) => Err(LookupError::Failed(error.to_string())),
+        Err(_) => Err(LookupError::Timeout(DNS_LOOKUP_TIMEOUT)),
     }
 }
 

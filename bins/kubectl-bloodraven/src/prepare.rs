@@ -10,7 +10,7 @@ use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use bloodraven_failover::ownership::claimant::{self, Claimant};
+use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_failover::planned::unknown_site;
 use bloodraven_prerequisites::{Act, Finding, Need, Step, Survey, needs, steps};
 use bloodraven_types::group::ClaimKind;
@@ -38,6 +38,15 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const CLAIM_TTL: ConfigDuration = ConfigDuration::seconds(1800);
 /// A status newer than this means that controllers are managing the group.
 const MAX_STATUS_AGE: Duration = Duration::from_secs(60);
+
+/// Why the group's claim was not acquired in time.
+#[derive(Debug, thiserror::Error)]
+enum ClaimError {
+    #[error("the group kept changing")]
+    Conflict,
+    #[error(transparent)]
+    Refused(ClaimRefusal),
+}
 
 /// Prints the plan and, after confirmation, executes it.
 pub(crate) async fn run(server: &Server, options: &Prepare) -> anyhow::Result<u8> {
@@ -90,8 +99,7 @@ pub(crate) async fn run(server: &Server, options: &Prepare) -> anyhow::Result<u8
     Ok(if are_certified { code } else { exit::NOT_STARTED })
 }
 
-/// Executes the plan under the group's claim and returns the remaining needs. The inner error says who holds the claim
-/// if it cannot be acquired.
+/// Executes the plan under the group's claim and returns the remaining needs.
 async fn apply_plan(
     server: &Server,
     options: &Prepare,
@@ -99,14 +107,14 @@ async fn apply_plan(
     sites: &mut Sites,
     known: &Known,
     plan: &[Step],
-) -> anyhow::Result<Result<Vec<Need>, String>> {
+) -> anyhow::Result<Result<Vec<Need>, ClaimError>> {
     let claimant = Claimant {
         kind: ClaimKind::Bootstrap,
         owner: "kubectl-bloodraven-prepare".to_owned(),
         site: None,
         ttl: Some(CLAIM_TTL),
     };
-    if let Some(problem) = claim(server, &options.group, &claimant).await? {
+    if let Err(problem) = claim(server, &options.group, &claimant).await? {
         return Ok(Err(problem));
     }
     let done = carry_out(server, options, &claimant, sites, known, plan).await;
@@ -258,7 +266,7 @@ async fn carry_out(
     println!();
     for (number, step) in (1_u32..).zip(plan) {
         println!("step {number} of {} at {}", plan.len(), step.site);
-        if let Some(problem) = claim(server, &options.group, claimant).await? {
+        if let Err(problem) = claim(server, &options.group, claimant).await? {
             anyhow::bail!(
                 "stopped before step {number} because a failover or another operation holds the claim: {problem}"
             );
@@ -276,7 +284,7 @@ async fn carry_out(
 }
 
 /// Acquires or renews the claim. Retries because a repair holds it only briefly, and returns the reason on timeout.
-async fn claim(server: &Server, name: &str, claimant: &Claimant) -> anyhow::Result<Option<String>> {
+async fn claim(server: &Server, name: &str, claimant: &Claimant) -> anyhow::Result<Result<(), ClaimError>> {
     let started = Instant::now();
     loop {
         let group = server.group(name).await?;
@@ -284,14 +292,14 @@ async fn claim(server: &Server, name: &str, claimant: &Claimant) -> anyhow::Resu
             Ok(taken) => {
                 let claim = taken.status.claim.unwrap_or_default();
                 if server.write_claim(&group, &claim).await? == Written::Done {
-                    return Ok(None);
+                    return Ok(Ok(()));
                 }
-                "the group kept changing".to_owned()
+                ClaimError::Conflict
             }
-            Err(problem) => problem.to_string(),
+            Err(problem) => ClaimError::Refused(problem),
         };
         if started.elapsed() > CLAIM_TIMEOUT {
-            return Ok(Some(problem));
+            return Ok(Err(problem));
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }

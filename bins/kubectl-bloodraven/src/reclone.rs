@@ -4,6 +4,7 @@
 use bloodraven_failover::repair::reclone::{Asked, judge};
 use bloodraven_types::RecloneRequest;
 use bloodraven_types::annotation::RECLONE_SITE;
+use bloodraven_types::reclone::RecloneRequestError;
 
 use crate::api::{Server, Written};
 use crate::args::Reclone;
@@ -51,10 +52,10 @@ pub(crate) async fn run(server: &Server, options: &Reclone) -> anyhow::Result<u8
 }
 
 /// Builds the request by parsing it with the annotation's grammar, so that an invalid value is never written.
-fn compose(options: &Reclone) -> Result<RecloneRequest, String> {
+fn compose(options: &Reclone) -> Result<RecloneRequest, RecloneRequestError> {
     let consent = match &options.gtid_prefix {
         Some(prefix) => format!("gtidPrefix={prefix}"),
         None => format!("confirm={}", options.group),
     };
-    RecloneRequest::parse(&format!("{}:{consent}", options.site)).map_err(|error| error.to_string())
+    RecloneRequest::parse(&format!("{}:{consent}", options.site))
 }

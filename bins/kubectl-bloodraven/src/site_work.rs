@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::{Context as _, bail};
 use bloodraven_failover::{durability, fitness};
 use bloodraven_types::annotation::{ACCEPTED_DATA, PAUSED_SITES};
 use bloodraven_types::{EmergencyFailover, Group, SiteName, SiteRole};
@@ -23,7 +24,7 @@ pub(crate) struct Change {
 }
 
 /// Plans a change for a site, or says why it is refused.
-type Plan = fn(&Group, &SiteName) -> Result<Change, String>;
+type Plan = fn(&Group, &SiteName) -> anyhow::Result<Change>;
 
 /// Plans the change on the current object and writes it over exactly that version.
 pub(crate) async fn run(server: &Server, options: &OneSite, plan: Plan) -> anyhow::Result<u8> {
@@ -48,20 +49,20 @@ pub(crate) async fn run(server: &Server, options: &OneSite, plan: Plan) -> anyho
 }
 
 /// Pauses a replica.
-pub(crate) fn pause(group: &Group, site: &SiteName) -> Result<Change, String> {
+pub(crate) fn pause(group: &Group, site: &SiteName) -> anyhow::Result<Change> {
     let name = &group.key.name;
     check_exists(group, site)?;
     if group.status.active_site.as_ref() == Some(site) {
-        return Err(format!(
+        bail!(
             "{site} is the primary; fail over first: kubectl bloodraven promote {name} SITE"
-        ));
+        );
     }
     if durability::is_acknowledging(group, site) && durability::lacks_ackers_without(group, site) {
-        return Err(format!(
+        bail!(
             "without {site} too few sites would acknowledge commits (spec.semiSync.waitCount is {}); repair another site, or {}",
             group.spec.semi_sync.wait_count,
             durability::async_advice(group)
-        ));
+        );
     }
     let mut paused = fitness::annotations::paused_sites(group);
     paused.insert(site.as_str());
@@ -73,7 +74,7 @@ pub(crate) fn pause(group: &Group, site: &SiteName) -> Result<Change, String> {
 }
 
 /// Ends a pause. This also removes the name of a site that has left the group.
-pub(crate) fn resume(group: &Group, site: &SiteName) -> Result<Change, String> {
+pub(crate) fn resume(group: &Group, site: &SiteName) -> anyhow::Result<Change> {
     let mut paused = fitness::annotations::paused_sites(group);
     let report = if fitness::is_paused(group, site) {
         format!("{site} is resumed: its replication is started, unless it has an UNTIL condition")
@@ -86,7 +87,7 @@ pub(crate) fn resume(group: &Group, site: &SiteName) -> Result<Change, String> {
 }
 
 /// Accepts the data of a site despite the problems that the status shows now. Later problems are not covered.
-pub(crate) fn accept_data(group: &Group, site: &SiteName) -> Result<Change, String> {
+pub(crate) fn accept_data(group: &Group, site: &SiteName) -> anyhow::Result<Change> {
     check_exists(group, site)?;
     let problems = fitness::recorded(group, site);
     let remembered: Vec<_> = problems
@@ -94,11 +95,11 @@ pub(crate) fn accept_data(group: &Group, site: &SiteName) -> Result<Change, Stri
         .filter(|problem| fitness::is_remembered(problem))
         .collect();
     let Some(latest) = remembered.iter().filter_map(|problem| problem.since).max() else {
-        return Err(format!(
+        bail!(
             "{site} has no problem that accepting its data would resolve; first remove any setting that skips \
              changes. See: kubectl bloodraven status {}",
             group.key.name
-        ));
+        );
     };
     let mut accepted = fitness::annotations::accepted_data(group);
     accepted.insert(site.as_str(), latest);
@@ -140,12 +141,12 @@ fn pause_change(paused: BTreeSet<&str>, report: String) -> Change {
     }
 }
 
-fn check_exists(group: &Group, site: &SiteName) -> Result<(), String> {
+fn check_exists(group: &Group, site: &SiteName) -> anyhow::Result<()> {
     let names: Vec<&str> = group.spec.sites.iter().map(|site| site.name.as_str()).collect();
     group
         .site(site)
         .map(drop)
-        .ok_or_else(|| format!("{} has no site {site}; its sites are {}", group.key, names.join(", ")))
+        .with_context(|| format!("{} has no site {site}; its sites are {}", group.key, names.join(", ")))
 }
 
 #[cfg(test)]
@@ -156,8 +157,8 @@ mod tests {
     use super::*;
     use crate::fixture::{Fixture, now};
 
-    fn value(plan: Plan, group: &Group, site: &str) -> Result<String, String> {
-        plan(group, &SiteName::new(site)).map(|change| change.value)
+    fn value(plan: Plan, group: &Group, site: &str) -> Option<String> {
+        plan(group, &SiteName::new(site)).ok().map(|change| change.value)
     }
 
     /// Pausing and resuming change only the named site's entry.
@@ -165,9 +166,9 @@ mod tests {
     fn other_paused_sites_stay_paused() {
         let mut group = Fixture::idle().group();
         group.annotations.insert(PAUSED_SITES.to_owned(), "ord".to_owned());
-        assert_eq!(value(pause, &group, "pdx").as_deref(), Ok("ord,pdx"));
-        assert_eq!(value(resume, &group, "pdx").as_deref(), Ok("ord"));
-        assert_eq!(value(resume, &group, "ord").as_deref(), Ok(""));
+        assert_eq!(value(pause, &group, "pdx").as_deref(), Some("ord,pdx"));
+        assert_eq!(value(resume, &group, "pdx").as_deref(), Some("ord"));
+        assert_eq!(value(resume, &group, "ord").as_deref(), Some(""));
     }
 
     /// The primary, an unknown site and the last acknowledger cannot be paused, but a site that is down can.
@@ -176,20 +177,20 @@ mod tests {
         let mut group = Fixture::idle().group();
         group.spec.durability = Durability::SemiSync;
         for site in ["iad", "fra", "pdx"] {
-            assert!(value(pause, &group, site).is_err(), "{site}");
+            assert!(value(pause, &group, site).is_none(), "{site}");
         }
-        assert!(value(pause, &group, "ord").is_ok());
+        assert!(value(pause, &group, "ord").is_some());
     }
 
     /// Data is accepted up to the time of the problem on record, and only if there is one.
     #[test]
     fn only_a_recorded_problem_is_accepted() {
         let mut group = Fixture::idle().group();
-        assert!(value(accept_data, &group, "pdx").is_err());
+        assert!(value(accept_data, &group, "pdx").is_none());
         let problem = SiteProblem::new(fitness::code::DATA_MAY_DIFFER, &[SiteJob::Target], "").first_seen(now());
         for site in &mut group.status.sites {
             site.problems.push(problem.clone());
         }
-        assert_eq!(value(accept_data, &group, "pdx"), Ok(format!("pdx={}", now())));
+        assert_eq!(value(accept_data, &group, "pdx"), Some(format!("pdx={}", now())));
     }
 }

@@ -257,23 +257,23 @@ fn the_hold_that_stands_is_acknowledged() {
 /// A waiting request can be canceled. For a run that has started, the error shows its phase. spec: PF-ADM-06
 #[test]
 fn only_what_has_not_begun_is_withdrawn() {
-    let request = |value| Ok(Withdrawal::Request(value));
-    assert_eq!(withdrawable(&Fixture::idle().request("pdx").group()), request("pdx"));
+    let request = Withdrawal::Request;
+    assert_eq!(withdrawable(&Fixture::idle().request("pdx").group()).unwrap(), request("pdx"));
     let deferred = Fixture::admitting("Deferred").request("pdx:maxLagWait=30s");
-    assert_eq!(withdrawable(&deferred.group()), request("pdx:maxLagWait=30s"));
+    assert_eq!(withdrawable(&deferred.group()).unwrap(), request("pdx:maxLagWait=30s"));
     // The annotation may already have been removed when the request was accepted.
     for waiting in [
         Fixture::admitting("Admitting"),
         Fixture::admitting("Admitting").request("pdx"),
     ] {
-        assert_eq!(withdrawable(&waiting.group()), Ok(Withdrawal::Run(run_id())));
+        assert_eq!(withdrawable(&waiting.group()).unwrap(), Withdrawal::Run(run_id()));
     }
     for (fixture, words) in [
         (Fixture::idle(), "no planned failover"),
         (Fixture::succeeded(), "no planned failover"),
         (Fixture::running("Promoting"), "has started (phase Promoting)"),
     ] {
-        let problem = withdrawable(&fixture.group()).unwrap_err();
+        let problem = withdrawable(&fixture.group()).unwrap_err().to_string();
         assert!(problem.contains(words), "{problem}");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bloodraven_gtid::GtidSet;
+use bloodraven_gtid::{GtidSet, ParseGtidError};
 
 use crate::sql::quoted;
 
@@ -104,6 +104,25 @@ pub struct Guard {
     pub body: String,
 }
 
+/// Why the result sets of [`questions`] could not be parsed.
+#[derive(Debug, thiserror::Error)]
+pub enum FactsError {
+    /// The server returned this number of result sets, which is not one for each query.
+    #[error("expected 13 result sets, got {0}")]
+    ResultSetCount(usize),
+    /// The query for the server's state returned no row.
+    #[error("the state query returned no row")]
+    MissingState,
+    /// A GTID set is malformed.
+    #[error("cannot parse the {name} GTID set")]
+    InvalidGtidSet {
+        /// The set: `executed` or `purged`.
+        name: &'static str,
+        /// The parser's error.
+        source: ParseGtidError,
+    },
+}
+
 /// The queries that collect a server's facts, as one multi-statement text. `users` selects the accounts.
 pub fn questions(users: &[&str]) -> String {
     let names = users.iter().map(|user| quoted(user)).collect::<Vec<_>>().join(", ");
@@ -155,7 +174,7 @@ impl Server {
     ///
     /// # Errors
     /// Fails if a result set is missing or cannot be parsed.
-    pub fn read(answers: &[Table]) -> Result<Self, String> {
+    pub fn read(answers: &[Table]) -> Result<Self, FactsError> {
         let [
             variables,
             persisted,
@@ -172,13 +191,13 @@ impl Server {
             certificate,
         ] = answers
         else {
-            return Err(format!("expected 13 result sets, got {}", answers.len()));
+            return Err(FactsError::ResultSetCount(answers.len()));
         };
-        let state = state.first().ok_or("the state query returned no row")?;
-        let set = |name: &str| {
+        let state = state.first().ok_or(FactsError::MissingState)?;
+        let set = |name: &'static str| {
             let text = column_text(state, name);
             text.parse::<GtidSet>()
-                .map_err(|error| format!("cannot parse the {name} GTID set: {error}"))
+                .map_err(|source| FactsError::InvalidGtidSet { name, source })
         };
         Ok(Self {
             variables: pairs(variables, "variable_name", "value"),

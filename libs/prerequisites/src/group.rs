@@ -33,7 +33,7 @@ pub struct Objects {
     /// The targets of the `DNSEndpoint`. `Some(None)` if it does not exist.
     pub dns: Option<Option<Vec<String>>>,
     /// This machine's lookup of a record that the controllers update directly (RFC 2136), or the lookup error.
-    pub resolved: Option<Result<Vec<IpAddr>, String>>,
+    pub resolved: Option<Result<Vec<IpAddr>, LookupError>>,
     /// The namespace in which the controllers were found.
     pub controllers: Option<String>,
     /// The name and key of each Secret entry that the spec references but that does not exist.
@@ -44,6 +44,17 @@ pub struct Objects {
     pub silent: bool,
     /// The checks that were skipped, each with its reason.
     pub unseen: Vec<String>,
+}
+
+/// Why this machine could not resolve a host name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LookupError {
+    /// The resolver returned this error.
+    #[error("{0}")]
+    Failed(String),
+    /// The resolver did not respond in time.
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
 }
 
 /// The pods of a site.

@@ -27,9 +27,9 @@ mod variables;
 pub mod wire;
 
 pub use caches::BREAK_ON_RESTART;
-pub use facts::{Account, Channel, Guard, Row, Server, Table, questions};
+pub use facts::{Account, Channel, FactsError, Guard, Row, Server, Table, questions};
 pub use finding::{Finding, Severity, worst};
-pub use group::{Objects, Pods, clocks, expires_soon, judge as judge_group, server_certificates};
+pub use group::{LookupError, Objects, Pods, clocks, expires_soon, judge as judge_group, server_certificates};
 pub use needs::needs;
 pub use plan::{Act, Need, Stage, Step, steps};
 pub use product::{PRODUCT, unsupported_reason};

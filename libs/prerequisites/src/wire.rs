@@ -157,8 +157,14 @@ pub enum Reply {
     /// The server did not respond.
     Silent(String),
     /// The certificates, or the reason why they could not be issued.
-    Certified(Result<Issue, String>),
+    Certified(Result<Issue, CertifyError>),
 }
+
+/// Why the client could not issue the certificates. Only the message crosses the process boundary.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(transparent)]
+#[error("{0}")]
+pub struct CertifyError(pub String);
 
 impl fmt::Debug for Certified {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -248,9 +248,9 @@ mod tests {
     use super::*;
     use crate::args::{Arguments, Verb};
 
-    fn parse(words: &str) -> Result<Arguments, String> {
+    fn parse(words: &str) -> Result<Arguments, clap::Error> {
         let words = ["kubectl-bloodraven"].into_iter().chain(words.split_whitespace());
-        Arguments::try_parse_from(words).map_err(|error| error.to_string())
+        Arguments::try_parse_from(words)
     }
 
     /// Accounts and addresses are parsed for one role or for all roles.
@@ -293,7 +293,7 @@ mod tests {
                 "absolute path",
             ),
         ] {
-            let refused = parse(words).unwrap_err();
+            let refused = parse(words).unwrap_err().to_string();
             assert!(refused.contains(expected), "{words}: {refused}");
         }
     }

@@ -90,7 +90,7 @@ impl Client {
     /// Asks the client to issue certificates.
     pub(crate) async fn certify(&mut self, order: Order) -> anyhow::Result<Issue> {
         match self.exchange(&Request::Certify(order)).await? {
-            Reply::Certified(issue) => issue.map_err(anyhow::Error::msg),
+            Reply::Certified(issue) => Ok(issue?),
             Reply::Done(_) | Reply::Refused { .. } | Reply::Silent(_) => bail!("unexpected response from {PROGRAM}"),
         }
     }

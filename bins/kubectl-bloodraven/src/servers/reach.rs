@@ -162,7 +162,7 @@ impl Sites {
                 continue;
             }
             let answers = ask(&questions).await?;
-            let facts = Facts::read(&answers).map_err(|problem| anyhow!("inspecting {site}: {problem}"))?;
+            let facts = Facts::read(&answers).with_context(|| format!("inspecting {site}"))?;
             let clock = ask("SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) AS clock").await?;
             let elapsed = i64::try_from(started.elapsed().as_micros()).unwrap_or(i64::MAX);
             if let Some(text_value) = value(&clock, "clock").and_then(|text_value| text_value.parse::<i64>().ok()) {

@@ -1,6 +1,6 @@
 //! Tests of the checks on a group and its related objects.
 
-use bloodraven_prerequisites::{Finding, Objects, Pods, Server, Severity, clocks, server_certificates, worst};
+use bloodraven_prerequisites::{Finding, LookupError, Objects, Pods, Server, Severity, clocks, server_certificates, worst};
 use bloodraven_types::enums::Check;
 use bloodraven_types::preflight::{self, DryRun};
 use bloodraven_types::{Group, SiteName, Timestamp};
@@ -202,7 +202,7 @@ fn an_updated_record_is_looked_up() {
     let found = |resolved: Result<&str, &str>| {
         let resolved = resolved
             .map(|address| vec![address.parse().unwrap()])
-            .map_err(str::to_owned);
+            .map_err(|error| LookupError::Failed(error.to_owned()));
         let objects = Objects {
             resolved: Some(resolved),
             ..healthy()
