@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bloodraven_types::observation::ScheduledEvent;
+pub(crate) use bloodraven_types::sql::quoted;
 use bloodraven_types::tls::TlsMode;
 use secrecy::ExposeSecret as _;
 
@@ -189,25 +190,6 @@ impl fmt::Debug for Statement {
             .field(&self.effect)
             .finish()
     }
-}
-
-/// Quotes a string literal. The session's `sql_mode` is empty, so backslash escapes are in effect.
-pub(crate) fn quoted(text: &str) -> String {
-    let mut literal = String::with_capacity(text.len() + 2);
-    literal.push('\'');
-    for character in text.chars() {
-        match character {
-            '\'' => literal.push_str("\\'"),
-            '\\' => literal.push_str("\\\\"),
-            '\0' => literal.push_str("\\0"),
-            '\n' => literal.push_str("\\n"),
-            '\r' => literal.push_str("\\r"),
-            '\u{1a}' => literal.push_str("\\Z"),
-            other => literal.push(other),
-        }
-    }
-    literal.push('\'');
-    literal
 }
 
 /// Quotes an identifier.

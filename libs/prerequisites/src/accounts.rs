@@ -1,12 +1,13 @@
 //! Checks the group's three accounts: each needs its minimal privileges, and a host from which it actually connects.
 
+use bloodraven_types::sql::quoted;
 use bloodraven_types::{SiteName, SiteState};
 
 use crate::facts::{Account, Server};
 use crate::finding::Finding;
 use crate::plan::{Need, Stage};
 use crate::role::{Login, Role};
-use crate::sql::{Sql, quoted};
+use crate::sql::Sql;
 use crate::survey::{Propagation, View};
 
 /// A schema and the privileges on it.

@@ -1,5 +1,6 @@
 //! Checks the replication topology: each replica needs one GTID-based channel to the primary.
 
+use bloodraven_types::sql::quoted;
 use bloodraven_types::SiteName;
 use bloodraven_types::tls::{ChannelCertificate, ChannelTls, TlsMode};
 
@@ -8,7 +9,7 @@ use crate::facts::{Channel, Server};
 use crate::finding::Finding;
 use crate::plan::{Act, Need, Stage, Step};
 use crate::role::Role;
-use crate::sql::{Sql, quoted};
+use crate::sql::Sql;
 use crate::survey::View;
 use crate::variables::run;
 

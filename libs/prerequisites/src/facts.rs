@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bloodraven_gtid::{GtidSet, ParseGtidError};
-
-use crate::sql::quoted;
+use bloodraven_types::sql::quoted;
 
 /// A row, keyed by lowercase column name. `None` is SQL NULL.
 pub type Row = BTreeMap<String, Option<String>>;

@@ -34,5 +34,5 @@ pub use needs::needs;
 pub use plan::{Act, Need, Stage, Step, steps};
 pub use product::{PRODUCT, unsupported_reason};
 pub use role::{Login, Role};
-pub use sql::{Sql, quoted};
+pub use sql::Sql;
 pub use survey::Survey;

@@ -1,5 +1,7 @@
 //! SQL statements with placeholders for passwords, so that code that prints a statement never holds a secret.
 
+use bloodraven_types::sql::quoted;
+
 use crate::role::Role;
 
 /// The text that is printed instead of a password.
@@ -71,11 +73,6 @@ impl Sql {
         };
         self.parts.iter().map(shown).collect()
     }
-}
-
-/// A string literal. The session's `sql_mode` is empty, so a backslash escapes.
-pub fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "\\'"))
 }
 
 #[cfg(test)]

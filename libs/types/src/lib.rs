@@ -33,6 +33,7 @@ pub mod requirements;
 pub mod run;
 pub mod runbook;
 pub mod schedule;
+pub mod sql;
 pub mod time;
 pub mod tls;
 

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
-use bloodraven_prerequisites::{Act, Role, Sql, Step, Table, quoted};
+use bloodraven_prerequisites::{Act, Role, Sql, Step, Table};
 use bloodraven_types::SiteName;
+use bloodraven_types::sql::quoted;
 use secrecy::{ExposeSecret as _, SecretString};
 
 use super::client::{Client, Refusal};

@@ -1,0 +1,42 @@
+//! Quoting for MySQL statements.
+
+/// Quotes a string literal with backslash escapes.
+///
+/// The session's `sql_mode` must not contain `NO_BACKSLASH_ESCAPES`, or an escaped quote would end the literal. Every
+/// session that Bloodraven opens therefore clears `sql_mode` first.
+pub fn quoted(text: &str) -> String {
+    let mut literal = String::with_capacity(text.len() + 2);
+    literal.push('\'');
+    for character in text.chars() {
+        match character {
+            '\'' => literal.push_str("\\'"),
+            '\\' => literal.push_str("\\\\"),
+            '\0' => literal.push_str("\\0"),
+            '\n' => literal.push_str("\\n"),
+            '\r' => literal.push_str("\\r"),
+            '\u{1a}' => literal.push_str("\\Z"),
+            other => literal.push(other),
+        }
+    }
+    literal.push('\'');
+    literal
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Quotes, backslashes and control characters are escaped, and all other characters are kept.
+    #[test]
+    fn special_characters_are_escaped() {
+        for (text, expected) in [
+            ("", "''"),
+            ("é\"%_", "'é\"%_'"),
+            ("o'brien", r"'o\'brien'"),
+            (r"a\'", r"'a\\\''"),
+            ("\0\n\r\u{1a}", r"'\0\n\r\Z'"),
+        ] {
+            assert_eq!(quoted(text), expected);
+        }
+    }
+}
