@@ -136,9 +136,9 @@ fn progress(run: &PlannedFailover) -> String {
             said.push(format!("{reason}{retry}"));
         }
     }
-    // A waiting run's message repeats the wait detail, which should be printed only once.
-    let repeats = |detail: &String| !said.is_empty() && run.message.ends_with(detail);
-    if !run.message.is_empty() && !admission.wait_detail.as_ref().is_some_and(repeats) {
+    // The message of a run with a wait detail only restates the wait, which should be printed once.
+    let has_wait_detail = run.claim_time.is_none() && admission.wait_reason.is_some() && admission.wait_detail.is_some();
+    if !run.message.is_empty() && !has_wait_detail {
         said.push(run.message.clone());
     }
 

@@ -108,13 +108,13 @@ fn an_active_target_is_nothing_to_ask_for() {
     ));
 }
 
-/// The wait detail appears only once in a progress line.
+/// The wait detail appears only once in a progress line, however the message is worded.
 #[test]
 fn a_wait_is_told_once() {
     let mut tracker = tracker(&Fixture::idle().request("pdx").group(), None, false);
     let waits = json!({
         "admission": { "waitReason": "TargetLagging", "waitDetail": "pdx is behind" },
-        "message": "admission waiting (TargetLagging): pdx is behind",
+        "message": "the same wait in other words",
     });
     assert_eq!(
         tracker.see(&Fixture::admitting("Admitting").run(waits).group()),

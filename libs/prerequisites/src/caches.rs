@@ -24,11 +24,7 @@ pub(crate) fn judge(group: &Group, objects: &Objects) -> Vec<Finding> {
     }
     for site in &status.sites {
         let name = SiteName::new(site.name.clone());
-        if let Some(problem) = site
-            .message
-            .as_ref()
-            .filter(|problem| !status.message.contains(*problem))
-        {
+        if let Some(problem) = &site.message {
             found.push(Finding::warning(format!("cache: {problem}")).at(&name).with_fix(&show));
         }
         if site.engine != Some(CacheEngine::Dragonfly) {

@@ -15,8 +15,6 @@ use crate::facts::Server;
 use crate::finding::Finding;
 use crate::variables::option_file_fix;
 
-/// The performance schema instrument for metadata locks. A dry run's finding names it if it is disabled.
-const LOCK_INSTRUMENT: &str = "wait/lock/metadata/sql/mdl";
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// A certificate is reported within this time of its expiry.
 const CERTIFICATE_WARNING_WINDOW: Duration = Duration::from_secs(14 * 24 * 3600);
@@ -382,10 +380,11 @@ fn from_dry_run(finding: &preflight::Finding, group: &Group, objects: &Objects) 
             let site = finding.site.as_ref().map_or("SITE", SiteName::as_str);
             format!("kubectl bloodraven reclone {name} {site} --cold")
         }
-        Check::NotVisible if finding.detail.contains(LOCK_INSTRUMENT) => option_file_fix(&format!(
-            "performance_schema = ON and performance_schema_instrument = '{LOCK_INSTRUMENT}=ON'"
-        )),
-        Check::NotVisible => format!("kubectl bloodraven prepare {name}"),
+        // The finding has no field that says which data is hidden, so the fix covers both causes.
+        Check::NotVisible => format!(
+            "for a missing privilege: kubectl bloodraven prepare {name}; for locks that cannot be seen, {}",
+            option_file_fix("performance_schema = ON and performance_schema_instrument = 'wait/lock/metadata/sql/mdl=ON'")
+        ),
         // A claim failure at one site is caused by its sidecar or its guard. Skip it if the status already reports
         // that.
         Check::Claim

@@ -297,7 +297,7 @@ fn a_stopped_candidate_is_an_error() {
 #[test]
 fn unseen_locks_are_mended_in_the_file() {
     let mut objects = healthy();
-    let finding = preflight::Finding::warns(Check::NotVisible, "its instrument wait/lock/metadata/sql/mdl is off");
+    let finding = preflight::Finding::warns(Check::NotVisible, "any wording");
     objects.answer = Some(dry_run(finding));
     let found = judge_group(&group(|_| {}), &objects, now());
     assert!(
