@@ -59,7 +59,9 @@ pub(crate) fn withdrawable(group: &Group) -> anyhow::Result<Withdrawal<'_>> {
             bail!(
                 "run {} to {} has started (phase {}) and cannot be canceled; follow it with: kubectl bloodraven \
                  status {name}",
-                run.run_id, run.target_site, run.phase
+                run.run_id,
+                run.target_site,
+                run.phase
             );
         }
         None => {}

@@ -136,7 +136,11 @@ fn only_the_own_hold_is_renewed() {
     let mut foreign = lease.clone();
     foreign.metadata.labels = None;
     let foreign = check_renewable(&foreign, &request("ci"), &group).unwrap_err();
-    insta::assert_snapshot!([other, revoked, earlier, foreign].map(|error| error.to_string()).join("\n"));
+    insta::assert_snapshot!(
+        [other, revoked, earlier, foreign]
+            .map(|error| error.to_string())
+            .join("\n")
+    );
 }
 
 /// The hold message, and the usage errors, which name the invalid argument and its valid form. spec: PF-TOP-07

@@ -164,7 +164,8 @@ pub(crate) fn check_renewable(found: &Lease, request: &HoldRequest, group: &Grou
         bail!(
             "the hold is revoked: the primary has changed since it was acquired (topology generation {}, now {}); \
              stop the deployment, check which site is the primary, and acquire the hold again",
-            hold.topology_generation, group.status.topology_generation
+            hold.topology_generation,
+            group.status.topology_generation
         );
     }
     Ok(())

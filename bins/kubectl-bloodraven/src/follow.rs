@@ -137,7 +137,8 @@ fn progress(run: &PlannedFailover) -> String {
         }
     }
     // The message of a run with a wait detail only restates the wait, which should be printed once.
-    let has_wait_detail = run.claim_time.is_none() && admission.wait_reason.is_some() && admission.wait_detail.is_some();
+    let has_wait_detail =
+        run.claim_time.is_none() && admission.wait_reason.is_some() && admission.wait_detail.is_some();
     if !run.message.is_empty() && !has_wait_detail {
         said.push(run.message.clone());
     }

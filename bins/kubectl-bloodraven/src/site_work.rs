@@ -53,9 +53,7 @@ pub(crate) fn pause(group: &Group, site: &SiteName) -> anyhow::Result<Change> {
     let name = &group.key.name;
     check_exists(group, site)?;
     if group.status.active_site.as_ref() == Some(site) {
-        bail!(
-            "{site} is the primary; fail over first: kubectl bloodraven promote {name} SITE"
-        );
+        bail!("{site} is the primary; fail over first: kubectl bloodraven promote {name} SITE");
     }
     if durability::is_acknowledging(group, site) && durability::lacks_ackers_without(group, site) {
         bail!(

@@ -258,7 +258,10 @@ fn the_hold_that_stands_is_acknowledged() {
 #[test]
 fn only_what_has_not_begun_is_withdrawn() {
     let request = Withdrawal::Request;
-    assert_eq!(withdrawable(&Fixture::idle().request("pdx").group()).unwrap(), request("pdx"));
+    assert_eq!(
+        withdrawable(&Fixture::idle().request("pdx").group()).unwrap(),
+        request("pdx")
+    );
     let deferred = Fixture::admitting("Deferred").request("pdx:maxLagWait=30s");
     assert_eq!(withdrawable(&deferred.group()).unwrap(), request("pdx:maxLagWait=30s"));
     // The annotation may already have been removed when the request was accepted.

@@ -1,7 +1,7 @@
 //! Checks the replication topology: each replica needs one GTID-based channel to the primary.
 
-use bloodraven_types::sql::quoted;
 use bloodraven_types::SiteName;
+use bloodraven_types::sql::quoted;
 use bloodraven_types::tls::{ChannelCertificate, ChannelTls, TlsMode};
 
 use crate::accounts;
