@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bloodraven_prerequisites::{
-    BREAK_ON_RESTART, Finding, LookupError, Objects, Pods, Severity, Survey, clocks, judge_group, needs, server_certificates, worst,
+    BREAK_ON_RESTART, Finding, LookupError, Objects, PodTolerations, Pods, Severity, Survey, clocks, judge_group,
+    needs, server_certificates, worst,
 };
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::enums::SiteRole;
@@ -21,6 +22,7 @@ use crate::args::Output;
 use crate::clock;
 use crate::dry_run::{Asked, ask};
 use crate::exit;
+use crate::external_dns;
 use crate::failure::root_cause;
 use crate::pods::{self, Pod};
 use crate::prepare::{is_managed, sorted};
@@ -64,7 +66,7 @@ async fn check_servers(server: &Server, group: &Group, options: &Doctor) -> anyh
         let fix = "pass a MySQL administrator's credentials with --user or --secret";
         return Ok(vec![Finding::note(detail).with_fix(fix)]);
     };
-    let sites = reach(group, &options.access, &login, &known).await?;
+    let sites = reach(server, group, &options.access, &login, &known).await?;
     let survey = Survey {
         group,
         logins: &known.logins,
@@ -84,11 +86,11 @@ async fn check_servers(server: &Server, group: &Group, options: &Doctor) -> anyh
 /// Reads the objects related to the group. An object that the caller may not read is reported as not checked.
 async fn objects(server: &Server, group: &Group) -> Objects {
     let mut objects = Objects::default();
-    match pods(server, group).await {
+    match pods(server, group, &mut objects.tolerations).await {
         Ok(pods) => objects.pods = Some(pods),
         Err(error) => objects.unseen.push(format!("the sites' pods ({})", root_cause(&error))),
     }
-    match protected_caches(server, group).await {
+    match protected_caches(server, group, &mut objects.tolerations).await {
         Ok(protected) => objects.protected_caches = protected,
         Err(error) => objects
             .unseen
@@ -98,6 +100,13 @@ async fn objects(server: &Server, group: &Group) -> Objects {
         match endpoint(server, group).await {
             Ok(targets) => objects.dns = Some(targets),
             Err(error) => objects.unseen.push(format!("the DNSEndpoint ({})", root_cause(&error))),
+        }
+        match external_dns::list(server, &group.key.namespace).await {
+            Ok(deployments) => objects.external_dns = Some(deployments),
+            Err(error) => objects.unseen.push(format!(
+                "whether external-dns runs with --source=crd ({})",
+                root_cause(&error)
+            )),
         }
     }
     if let Some(dns) = group.spec.dns.as_ref().filter(|dns| dns.rfc2136.is_some()) {
@@ -153,10 +162,16 @@ async fn run_controller_checks(server: &Server, group: &Group, objects: &mut Obj
     }
 }
 
-async fn pods(server: &Server, group: &Group) -> Result<BTreeMap<SiteName, Pods>, kube::Error> {
+/// Counts each site's MySQL pods, and adds their tolerations to `tolerations`.
+async fn pods(
+    server: &Server,
+    group: &Group,
+    tolerations: &mut Vec<PodTolerations>,
+) -> Result<BTreeMap<SiteName, Pods>, kube::Error> {
     let mut found = BTreeMap::new();
     for site in &group.spec.sites {
         let pods = site_pods(server, group, &site.name, "mysql", &site.pod_selector).await?;
+        collect_tolerations(&site.name, &pods, tolerations);
         let is_primary = |pod: &&Pod| pod.label("shipstream.io/role") == Some("primary");
         let counted = Pods {
             count: pods.len(),
@@ -165,6 +180,20 @@ async fn pods(server: &Server, group: &Group) -> Result<BTreeMap<SiteName, Pods>
         found.insert(site.name.clone(), counted);
     }
     Ok(found)
+}
+
+/// Adds each pod once, because a site's cache may run in its MySQL pod.
+fn collect_tolerations(site: &SiteName, pods: &[Pod], collected: &mut Vec<PodTolerations>) {
+    for pod in pods {
+        let name = pod.name();
+        if !collected.iter().any(|known| known.pod == name) {
+            collected.push(PodTolerations {
+                site: site.clone(),
+                pod: name,
+                tolerations: pod.tolerations(),
+            });
+        }
+    }
 }
 
 /// Lists the pods of one component at a site, using the site's selector or, if it has none, the default labels.
@@ -186,7 +215,12 @@ async fn site_pods(
 }
 
 /// For each site whose cache flags are visible in its pod, whether they protect the cache from a restarted master.
-async fn protected_caches(server: &Server, group: &Group) -> Result<BTreeMap<SiteName, bool>, kube::Error> {
+/// Adds the cache pods' tolerations to `tolerations`.
+async fn protected_caches(
+    server: &Server,
+    group: &Group,
+    tolerations: &mut Vec<PodTolerations>,
+) -> Result<BTreeMap<SiteName, bool>, kube::Error> {
     let mut found = BTreeMap::new();
     for site in &group.spec.sites {
         let Some(cache) = site
@@ -197,6 +231,7 @@ async fn protected_caches(server: &Server, group: &Group) -> Result<BTreeMap<Sit
             continue;
         };
         let pods = site_pods(server, group, &site.name, "dragonfly", &cache.pod_selector).await?;
+        collect_tolerations(&site.name, &pods, tolerations);
         let is_protected = pods
             .iter()
             .filter_map(|pod| pod.sets_dragonfly_flag(BREAK_ON_RESTART))

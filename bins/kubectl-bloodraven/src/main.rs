@@ -20,6 +20,7 @@ mod dry_run;
 mod ending;
 mod exit;
 mod explain;
+mod external_dns;
 mod failure;
 mod follow;
 mod hold;

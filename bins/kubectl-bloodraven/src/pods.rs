@@ -3,6 +3,9 @@
 //! Pods are read as JSON. The full type pulls in several hundred others, whose deserializers would be compiled into
 //! each binary.
 
+use std::net::IpAddr;
+
+use bloodraven_prerequisites::Toleration;
 use k8s_openapi::api::core::v1;
 use kube::api::{ApiResource, DynamicObject, ListParams};
 use kube::{Api, ResourceExt as _};
@@ -20,6 +23,62 @@ pub(crate) async fn list(server: &Server, namespace: &str, params: &ListParams) 
 }
 
 impl Pod {
+    /// The pod's name.
+    pub(crate) fn name(&self) -> String {
+        self.0.name_any()
+    }
+
+    /// Whether the pod is in the phase `Running` and has not been deleted. It need not be ready.
+    pub(crate) fn is_running(&self) -> bool {
+        !self.is_terminating() && self.has_field("/status/phase", "Running")
+    }
+
+    /// Whether the pod has this IP address.
+    pub(crate) fn has_ip(&self, address: IpAddr) -> bool {
+        let mut own = items(&self.0.data, "/status/podIPs").filter_map(|entry| entry.get("ip")?.as_str()?.parse().ok());
+        own.any(|own: IpAddr| own == address)
+    }
+
+    /// Whether the pod has the DNS name `<hostname>.<service>` in its namespace.
+    pub(crate) fn has_dns_name(&self, hostname: &str, service: &str) -> bool {
+        self.has_field("/spec/hostname", hostname) && self.has_field("/spec/subdomain", service)
+    }
+
+    /// Whether the pod shares the network of its node.
+    pub(crate) fn uses_host_network(&self) -> bool {
+        self.0.data.pointer("/spec/hostNetwork") == Some(&Value::Bool(true))
+    }
+
+    /// Whether a container declares this port.
+    pub(crate) fn declares_port(&self, port: u16) -> bool {
+        self.ports()
+            .any(|entry| entry.get("containerPort").is_some_and(|number| number == port))
+    }
+
+    /// The number of the container port with this name.
+    pub(crate) fn find_named_port(&self, name: &str) -> Option<u16> {
+        let entry = self
+            .ports()
+            .find(|entry| entry.get("name").is_some_and(|own| own == name))?;
+        entry.get("containerPort")?.as_u64()?.try_into().ok()
+    }
+
+    /// The pod's tolerations, in order.
+    pub(crate) fn tolerations(&self) -> Vec<Toleration> {
+        let entries = items(&self.0.data, "/spec/tolerations").cloned();
+        entries.filter_map(|entry| serde_json::from_value(entry).ok()).collect()
+    }
+
+    /// The port entries of all containers, including native sidecars.
+    fn ports(&self) -> impl Iterator<Item = &Value> {
+        let containers = items(&self.0.data, "/spec/containers").chain(items(&self.0.data, "/spec/initContainers"));
+        containers.flat_map(|container| items(container, "/ports"))
+    }
+
+    fn has_field(&self, pointer: &str, expected: &str) -> bool {
+        self.0.data.pointer(pointer).is_some_and(|value| value == expected)
+    }
+
     /// The value of a label.
     pub(crate) fn label(&self, key: &str) -> Option<&str> {
         self.0.labels().get(key).map(String::as_str)
@@ -76,7 +135,7 @@ impl Pod {
 }
 
 /// The items of a list, which the API server leaves out when it is empty.
-fn items<'a>(value: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+pub(crate) fn items<'a>(value: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
     value.pointer(pointer).and_then(Value::as_array).into_iter().flatten()
 }
 

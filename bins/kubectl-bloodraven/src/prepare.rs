@@ -61,7 +61,7 @@ pub(crate) async fn run(server: &Server, options: &Prepare) -> anyhow::Result<u8
             "pass a MySQL administrator's credentials with --user or --secret",
         ));
     };
-    let mut sites = reach(&group, &options.access, &login, &known).await?;
+    let mut sites = reach(server, &group, &options.access, &login, &known).await?;
     if !sites.unread.is_empty() {
         print!("{}", render::findings(&sites.unread));
         return Ok(refuse(

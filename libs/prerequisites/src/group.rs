@@ -11,8 +11,10 @@ use bloodraven_types::preflight::{self, DryRun};
 use bloodraven_types::runbook::Section;
 use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
 
+use crate::external_dns::{ExternalDns, check_sources};
 use crate::facts::Server;
 use crate::finding::Finding;
+use crate::taints::{PodTolerations, check_tolerations};
 use crate::variables::option_file_fix;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -28,6 +30,10 @@ pub struct Objects {
     pub pods: Option<BTreeMap<SiteName, Pods>>,
     /// For each site whose cache flags are visible in its pod, whether they protect Dragonfly from a restarted master.
     pub protected_caches: BTreeMap<SiteName, bool>,
+    /// The tolerations of the sites' MySQL and cache pods.
+    pub tolerations: Vec<PodTolerations>,
+    /// The visible external-dns Deployments, if the group uses a `DNSEndpoint`.
+    pub external_dns: Option<Vec<ExternalDns>>,
     /// The targets of the `DNSEndpoint`. `Some(None)` if it does not exist.
     pub dns: Option<Option<Vec<String>>>,
     /// This machine's lookup of a record that the controllers update directly (RFC 2136), or the lookup error.
@@ -89,7 +95,9 @@ pub fn judge(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Finding> {
     found.extend(problems(group, objects));
     found.extend(pods(group, objects));
     found.extend(crate::caches::judge(group, objects));
+    found.extend(check_tolerations(group, &objects.tolerations));
     found.extend(dns(group, objects));
+    found.extend(objects.external_dns.as_deref().and_then(check_sources));
     found.extend(check_rfc2136_record(group, objects));
     for (secret, entry) in &objects.missing_secrets {
         let detail = format!("the group references a Secret or key that does not exist: {secret} ({entry})");
@@ -383,7 +391,9 @@ fn from_dry_run(finding: &preflight::Finding, group: &Group, objects: &Objects) 
         // The finding has no field that says which data is hidden, so the fix covers both causes.
         Check::NotVisible => format!(
             "for a missing privilege: kubectl bloodraven prepare {name}; for locks that cannot be seen, {}",
-            option_file_fix("performance_schema = ON and performance_schema_instrument = 'wait/lock/metadata/sql/mdl=ON'")
+            option_file_fix(
+                "performance_schema = ON and performance_schema_instrument = 'wait/lock/metadata/sql/mdl=ON'"
+            )
         ),
         // A claim failure at one site is caused by its sidecar or its guard. Skip it if the status already reports
         // that.

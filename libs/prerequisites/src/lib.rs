@@ -11,6 +11,7 @@
 mod accounts;
 mod caches;
 mod channel;
+mod external_dns;
 mod facts;
 mod finding;
 mod group;
@@ -23,10 +24,12 @@ mod product;
 mod role;
 mod sql;
 mod survey;
+mod taints;
 mod variables;
 pub mod wire;
 
 pub use caches::BREAK_ON_RESTART;
+pub use external_dns::ExternalDns;
 pub use facts::{Account, Channel, FactsError, Guard, Row, Server, Table, questions};
 pub use finding::{Finding, Severity, worst};
 pub use group::{LookupError, Objects, Pods, clocks, expires_soon, judge as judge_group, server_certificates};
@@ -36,3 +39,4 @@ pub use product::{PRODUCT, unsupported_reason};
 pub use role::{Login, Role};
 pub use sql::Sql;
 pub use survey::Survey;
+pub use taints::{PodTolerations, Toleration};

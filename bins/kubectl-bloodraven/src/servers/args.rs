@@ -81,8 +81,8 @@ pub(crate) struct Access {
     /// Secret in the group's namespace with an administrator's username and password.
     #[arg(long, value_name = "NAME")]
     pub(crate) secret: Option<String>,
-    /// Connect to a site at this address, such as a forwarded port, instead of the one in the spec. Repeat for each
-    /// site.
+    /// Connect to a site at this address. Repeat for each site. Default: the address in the spec or, if that is inside
+    /// the cluster and unreachable from this machine, a port that is forwarded to the site's pod.
     #[arg(long, value_name = "SITE=HOST:PORT", value_parser = pair)]
     pub(crate) address: Vec<(String, String)>,
     /// TLS mode, as in the mysql client.

@@ -145,7 +145,7 @@ impl Work<'_> {
             .ask(site, "SELECT NOW(6) AS began, @@GLOBAL.performance_schema AS visible")
             .await?;
         println!("      watching for {:?}; applications can write as usual", self.watch);
-        tokio::time::sleep(self.watch).await;
+        self.client.keep_alive(self.watch).await?;
         if value(&began, "visible").as_deref() == Some("0") {
             println!(
                 "      the performance schema is off; search the error log of {site} for \"violates GTID consistency\""

@@ -1,7 +1,9 @@
 //! The plugin's MySQL client: a separate binary that runs as a child process and speaks a line-based protocol.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
 use bloodraven_prerequisites::Table;
@@ -11,12 +13,17 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 /// The name of the client binary.
 const PROGRAM: &str = "kubectl-bloodraven-mysql";
+/// The longest pause on a waiting session. Load balancers in front of an API server commonly close a connection, and
+/// with it a forwarded port, after 60 idle seconds.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The running client. Dropping it kills the process and closes its sessions.
 #[derive(Debug)]
 pub(crate) struct Client {
     questions: ChildStdin,
     answers: Lines<BufReader<ChildStdout>>,
+    /// The names of the open sessions.
+    sessions: BTreeSet<String>,
     _process: Child,
 }
 
@@ -61,6 +68,7 @@ impl Client {
         let mut client = Self {
             questions,
             answers: BufReader::new(answers).lines(),
+            sessions: BTreeSet::new(),
             _process: process,
         };
         if client.line().await? != PROTOCOL.to_string() {
@@ -71,8 +79,31 @@ impl Client {
 
     /// Opens a named session.
     pub(crate) async fn connect(&mut self, session: &str, login: Target) -> anyhow::Result<Result<(), Refusal>> {
-        let session = session.to_owned();
-        Ok(self.send(&Request::Connect { session, login }).await?.map(drop))
+        let request = Request::Connect {
+            session: session.to_owned(),
+            login,
+        };
+        let connected = self.send(&request).await?.map(drop);
+        if connected.is_ok() {
+            self.sessions.insert(session.to_owned());
+        }
+        Ok(connected)
+    }
+
+    /// Waits for `duration` without letting any session become idle.
+    pub(crate) async fn keep_alive(&mut self, duration: Duration) -> anyhow::Result<()> {
+        let started = Instant::now();
+        loop {
+            let remaining = duration.saturating_sub(started.elapsed());
+            tokio::time::sleep(remaining.min(KEEPALIVE_INTERVAL)).await;
+            if remaining <= KEEPALIVE_INTERVAL {
+                return Ok(());
+            }
+            for session in self.sessions.clone() {
+                // A lost session is reported by the next step that needs it.
+                drop(self.ask(&session, "DO 0").await?);
+            }
+        }
     }
 
     /// Executes statements and returns the result set of each.
@@ -83,6 +114,7 @@ impl Client {
 
     /// Closes a session.
     pub(crate) async fn close(&mut self, session: &str) -> anyhow::Result<()> {
+        self.sessions.remove(session);
         let session = session.to_owned();
         self.send(&Request::Close { session }).await.map(drop)
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
 use bloodraven_prerequisites::wire::{Encryption, Target};
 use bloodraven_prerequisites::{Finding, PRODUCT, Role, Server as Facts, Table, questions, unsupported_reason};
 use bloodraven_types::group::SiteSpec;
@@ -13,13 +13,13 @@ use secrecy::ExposeSecret as _;
 use super::args::{Access, SslMode};
 use super::client::{Client, Refusal};
 use super::passwords::{Credentials, Known};
+use super::route::{Route, open_routes};
+use crate::api::Server;
 
 /// `ER_ACCESS_DENIED_ERROR`.
 const DENIED: u16 = 1045;
 /// The name of the session that tests the accounts' passwords.
 const TEST_SESSION: &str = "(trial)";
-/// The local port suggested for forwarding the first site. Each further site gets the next port.
-const FIRST_FORWARDED_PORT: u16 = 3307;
 
 /// The connections to the servers, and the facts read from them.
 #[derive(Debug)]
@@ -36,28 +36,19 @@ pub(crate) struct Sites {
     pub(crate) unread: Vec<Finding>,
     /// The sites that are connected.
     reached: Vec<SiteName>,
+    /// The route to each site, which keeps its forwarded port open.
+    routes: BTreeMap<SiteName, Route>,
 }
 
 /// Connects to each site and reads its facts.
-pub(crate) async fn reach(group: &Group, access: &Access, login: &Credentials, known: &Known) -> anyhow::Result<Sites> {
-    for (named, _) in &access.address {
-        if group.site(&SiteName::new(named)).is_none() {
-            let names: Vec<&str> = group.spec.sites.iter().map(|site| site.name.as_str()).collect();
-            bail!(
-                "--address: {named:?} is not a site of {}; its sites are {}",
-                group.key,
-                names.join(", ")
-            );
-        }
-    }
-    for (index, (site, address)) in access.address.iter().enumerate() {
-        let mut before = access.address.iter().take(index);
-        if let Some((other, _)) = before.find(|(other, same)| same == address && other != site) {
-            bail!(
-                "--address gives {other} and {site} the same server, {address}; forward a separate port for each site"
-            );
-        }
-    }
+pub(crate) async fn reach(
+    server: &Server,
+    group: &Group,
+    access: &Access,
+    login: &Credentials,
+    known: &Known,
+) -> anyhow::Result<Sites> {
+    let routes = open_routes(server, group, access).await?;
     let mut sites = Sites {
         client: Client::start().await?,
         facts: BTreeMap::new(),
@@ -65,71 +56,51 @@ pub(crate) async fn reach(group: &Group, access: &Access, login: &Credentials, k
         clocks: BTreeMap::new(),
         unread: Vec::new(),
         reached: Vec::new(),
+        routes: BTreeMap::new(),
     };
-    for (site, port) in group.spec.sites.iter().zip(FIRST_FORWARDED_PORT..) {
-        match sites
-            .client
-            .connect(site.name.as_str(), target(site, access, login)?)
-            .await?
-        {
+    for site in &group.spec.sites {
+        let route = routes.get(&site.name).context("a site has no route")?;
+        let target = target(site, route, access, login);
+        match sites.client.connect(site.name.as_str(), target).await? {
             Ok(()) => sites.reached.push(site.name.clone()),
-            Err(refusal) => sites.unread.push(unread((&site.name, port), access, &refusal)),
+            Err(refusal) => sites.unread.push(unread(&site.name, route, access, &refusal)),
         }
     }
+    sites.routes = routes;
     sites.try_accounts(group, access, known).await?;
     sites.read(group, known).await?;
     Ok(sites)
 }
 
-fn unread((site, port): (&SiteName, u16), access: &Access, refusal: &Refusal) -> Finding {
-    let mend = match (refusal.code, access.ssl_mode) {
-        (Some(_), _) => {
-            "use an administrator account that may connect from here; through a forwarded port, the client address is \
-             often the pod's own. To list accounts: SELECT user, host FROM mysql.user"
-                .to_owned()
-        }
-        (None, SslMode::Disabled) => port_forward_hint(site, port),
-        (None, SslMode::Required | SslMode::VerifyIdentity) => {
-            format!(
-                "{}; --ssl-mode disabled is needed for a server without TLS",
-                port_forward_hint(site, port)
-            )
-        }
+fn unread(site: &SiteName, route: &Route, access: &Access, refusal: &Refusal) -> Finding {
+    let forwarding_failure = route.forwarding_failure().filter(|_| refusal.code.is_none());
+    let mend = if refusal.code.is_some() {
+        "use an administrator account that may connect from here; through a forwarded port, the client address is \
+         often the pod's own. To list accounts: SELECT user, host FROM mysql.user"
+            .to_owned()
+    } else {
+        let may_lack_tls = forwarding_failure.is_none() && access.ssl_mode != SslMode::Disabled;
+        let tls_hint = if may_lack_tls {
+            "; --ssl-mode disabled is needed for a server without TLS"
+        } else {
+            ""
+        };
+        format!(
+            "check that the server is running (kubectl get pods); if this machine reaches it at another address, \
+             pass --address {site}=HOST:PORT{tls_hint}"
+        )
     };
-    Finding::error(format!("cannot inspect the server: {refusal}"))
+    let cause = forwarding_failure.unwrap_or_else(|| refusal.to_string());
+    Finding::error(format!("cannot inspect the server: {cause}"))
         .at(site)
         .with_fix(mend)
 }
 
-fn port_forward_hint(site: &SiteName, port: u16) -> String {
-    format!(
-        "check that the server is running (kubectl get pods); if it is not reachable from this machine: kubectl \
-         port-forward POD {port}:3306, and --address {site}=127.0.0.1:{port}"
-    )
-}
-
-fn target(site: &SiteSpec, access: &Access, login: &Credentials) -> anyhow::Result<Target> {
-    let named = access
-        .address
-        .iter()
-        .rev()
-        .find(|(name, _)| *name == site.name.as_str());
-    let (host, port) = match named {
-        None => (site.host.clone(), site.port),
-        Some((_, address)) => {
-            let wrong = || {
-                format!(
-                    "--address {}={address}: expected HOST:PORT, such as 127.0.0.1:3307",
-                    site.name
-                )
-            };
-            let (host, port) = address.rsplit_once(':').with_context(wrong)?;
-            (host.to_owned(), port.parse().with_context(wrong)?)
-        }
-    };
-    Ok(Target {
-        host,
-        port,
+/// The connection settings for a site. The certificate is verified against the site's own host, whatever the route.
+fn target(site: &SiteSpec, route: &Route, access: &Access, login: &Credentials) -> Target {
+    Target {
+        host: route.host.clone(),
+        port: route.port,
         certificate_host: site.host.clone(),
         encryption: match (access.ssl_mode, &access.ssl_ca) {
             (SslMode::Disabled, _) => Encryption::Disabled,
@@ -138,7 +109,7 @@ fn target(site: &SiteSpec, access: &Access, login: &Credentials) -> anyhow::Resu
         },
         user: login.user.clone(),
         password: login.password.expose_secret().to_owned(),
-    })
+    }
 }
 
 impl Sites {
@@ -178,6 +149,7 @@ impl Sites {
         self.refused.clear();
         let sites = group.spec.sites.iter().filter(|site| self.reached.contains(&site.name));
         for site in sites {
+            let route = self.routes.get(&site.name).context("a site has no route")?;
             for login in &known.logins {
                 let Some(password) = known.passwords.get(&login.role) else {
                     continue;
@@ -188,7 +160,7 @@ impl Sites {
                 };
                 let tried = self
                     .client
-                    .connect(TEST_SESSION, target(site, access, &credentials)?)
+                    .connect(TEST_SESSION, target(site, route, access, &credentials))
                     .await?;
                 // Only access denied indicates a wrong password. The account's facts explain any other error.
                 if let Err(refusal) = tried
@@ -214,18 +186,31 @@ mod tests {
     use super::*;
     use crate::args::{Arguments, Verb};
 
+    /// A connection through another address still verifies the certificate against the site's own host.
+    #[test]
+    fn the_certificate_is_verified_against_the_site_host() {
+        let Verb::Doctor(options) = Arguments::parse_from(["kubectl-bloodraven", "doctor", "orders"]).verb else {
+            panic!("another verb")
+        };
+        let login = Credentials {
+            user: "root".to_owned(),
+            password: "password".into(),
+        };
+        let group = crate::fixture::Fixture::idle().group();
+        let site = &group.spec.sites[0];
+        let target = target(site, &Route::direct("127.0.0.1", 40_000), &options.access, &login);
+        assert_eq!((target.host.as_str(), target.port), ("127.0.0.1", 40_000));
+        assert_eq!(target.certificate_host, site.host);
+    }
+
     /// The finding for a server that cannot be inspected suggests a command, whether the login was denied or the server
     /// did not respond.
     #[test]
     fn an_unread_server_has_a_command() {
         for (code, mode, command) in [
             (Some(DENIED), "required", "SELECT user, host FROM mysql.user"),
-            (
-                None,
-                "required",
-                "kubectl port-forward POD 3308:3306, and --address pdx=127.0.0.1:3308; --ssl-mode disabled",
-            ),
-            (None, "disabled", "kubectl port-forward"),
+            (None, "required", "--address pdx=HOST:PORT; --ssl-mode disabled"),
+            (None, "disabled", "kubectl get pods"),
         ] {
             let words = ["kubectl-bloodraven", "doctor", "orders", "--ssl-mode", mode];
             let Verb::Doctor(options) = Arguments::parse_from(words).verb else {
@@ -233,7 +218,8 @@ mod tests {
             };
             let detail = "no".to_owned();
             let found = unread(
-                (&SiteName::new("pdx"), 3308),
+                &SiteName::new("pdx"),
+                &Route::direct("db", 3306),
                 &options.access,
                 &Refusal { code, detail },
             );

@@ -1,6 +1,9 @@
 //! Tests of the checks on a group and its related objects.
 
-use bloodraven_prerequisites::{Finding, LookupError, Objects, Pods, Server, Severity, clocks, server_certificates, worst};
+use bloodraven_prerequisites::{
+    ExternalDns, Finding, LookupError, Objects, PodTolerations, Pods, Server, Severity, clocks, server_certificates,
+    worst,
+};
 use bloodraven_types::enums::Check;
 use bloodraven_types::preflight::{self, DryRun};
 use bloodraven_types::{Group, SiteName, Timestamp};
@@ -355,6 +358,74 @@ fn unsafe_caches_are_found() {
         assert!(
             expected.is_none_or(|(_, words)| found[0].detail.contains(words)),
             "{found:?}"
+        );
+    }
+}
+
+/// With node taints, a pod is reported unless its first matching toleration has no time limit.
+#[test]
+fn pods_must_tolerate_the_taint() {
+    const KEY: &str = "shipstream.io/db-readonly-orders";
+    let tainting = group(|stored| stored["spec"]["sites"][1]["taintNodeSelector"] = json!({ "zone": "pdx" }));
+    let check = |group: &Group, site: &str, tolerations: &Value| {
+        let mut objects = healthy();
+        objects.tolerations.push(PodTolerations {
+            site: SiteName::new(site),
+            pod: "db-0".to_owned(),
+            tolerations: serde_json::from_value(tolerations.clone()).unwrap(),
+        });
+        worst(&judge_group(group, &objects, now()))
+    };
+    for tolerations in [
+        json!([{ "key": KEY, "operator": "Exists", "effect": "NoExecute" }]),
+        json!([{ "key": "other", "operator": "Exists", "tolerationSeconds": 300 }, { "key": KEY, "value": "true" }]),
+        json!([{ "operator": "Exists" }]),
+    ] {
+        assert_eq!(check(&tainting, "pdx", &tolerations), None, "{tolerations}");
+    }
+    for tolerations in [
+        json!([]),
+        json!([{ "key": KEY }]),
+        json!([{ "key": KEY, "operator": "Exists", "effect": "NoSchedule" }]),
+        json!([{ "key": "shipstream.io/db-readonly-carts", "operator": "Exists" }]),
+        json!([{ "operator": "Exists", "tolerationSeconds": 60 }, { "key": KEY, "operator": "Exists" }]),
+    ] {
+        assert_eq!(
+            check(&tainting, "pdx", &tolerations),
+            Some(Severity::Error),
+            "{tolerations}"
+        );
+        assert_eq!(
+            check(&tainting, "iad", &tolerations),
+            Some(Severity::Warning),
+            "{tolerations}"
+        );
+        assert_eq!(check(&group(|_| {}), "pdx", &tolerations), None, "{tolerations}");
+    }
+}
+
+/// One external-dns with the `crd` source is enough, none is a warning, and unknown sources skip the check.
+#[test]
+fn external_dns_must_read_the_dns_endpoint() {
+    for (sources, expected) in [
+        (vec![Some(false), Some(true)], None),
+        (vec![Some(false)], Some(Severity::Warning)),
+        (vec![Some(false), None], Some(Severity::Note)),
+        (vec![], Some(Severity::Note)),
+    ] {
+        let deployments = sources.iter().map(|has_crd_source| ExternalDns {
+            namespace: "dns".to_owned(),
+            name: "external-dns".to_owned(),
+            has_crd_source: *has_crd_source,
+        });
+        let objects = Objects {
+            external_dns: Some(deployments.collect()),
+            ..healthy()
+        };
+        assert_eq!(
+            worst(&judge_group(&group(|_| {}), &objects, now())),
+            expected,
+            "{sources:?}"
         );
     }
 }
