@@ -3,7 +3,9 @@
 mod helper;
 mod images;
 mod layers;
+mod metadata;
 mod package;
+mod platform;
 mod prepare;
 mod signals;
 mod sim;

@@ -6,12 +6,12 @@ use std::process::{Command, ExitStatus};
 
 use anyhow::{Context, bail};
 use bloodraven_tasks::pulse::Pulse;
-use bloodraven_tasks::{LongTests, Workspace};
+use bloodraven_tasks::Workspace;
 use serde::Deserialize;
 
 use crate::helper::build_binary;
 use crate::prepare::Build;
-use crate::test::Count;
+use crate::test::{Count, Selection};
 
 /// The number of seeds per scenario kind in the simulation test level, across all parts. `cargo xtask sim --seeds` runs
 /// any number.
@@ -48,7 +48,8 @@ pub(crate) fn run<S: AsRef<OsStr>>(workspace: &Workspace, arguments: &[S]) -> an
 
 /// Runs the simulation test level: every selected mutant must be caught, and no seed may violate an invariant. Each
 /// mutant counts as one test, as do all seeds of one scenario kind.
-pub(crate) fn level(workspace: &Workspace, (filter, long): (Option<&str>, LongTests)) -> anyhow::Result<Count> {
+pub(crate) fn level(workspace: &Workspace, selection: Selection<'_>) -> anyhow::Result<Count> {
+    let Selection { filter, long } = selection;
     let mut count = Count::default();
     if filter.is_some() {
         return Ok(count);

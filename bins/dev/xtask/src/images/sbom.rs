@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context;
-use bloodraven_tasks::metadata::{Graph, Metadata, Package};
+use cargo_metadata::{Metadata, Package};
 use serde_json::{Value, json};
 
+use crate::metadata::Graph;
 use crate::prepare::IMAGE_PROGRAMS as PROGRAMS;
 
 /// Returns the SBOM of the image's binaries.
@@ -16,7 +17,7 @@ pub(super) fn of(metadata: &Metadata) -> anyhow::Result<String> {
         let mut programs = package
             .targets
             .iter()
-            .filter(|target| target.kind.iter().any(|kind| kind == "bin"));
+            .filter(|target| target.is_bin());
         programs.any(|target| PROGRAMS.contains(&target.name.as_str()))
     };
     let mut left: Vec<&Package> = graph.members().iter().filter(has_program).copied().collect();
@@ -25,10 +26,7 @@ pub(super) fn of(metadata: &Metadata) -> anyhow::Result<String> {
         if shipped.contains_key(&reference(package)) {
             continue;
         }
-        let used = graph
-            .dependencies(package)
-            .filter(|(_, dependency)| dependency.is_shipped());
-        let used: Vec<&Package> = used.map(|(package, _)| package).collect();
+        let used: Vec<&Package> = graph.shipped_dependencies(package).collect();
         let references = used.iter().map(|package| reference(package)).collect();
         shipped.insert(reference(package), (package, references));
         left.extend(used);
@@ -78,7 +76,7 @@ mod tests {
     /// The SBOM lists the crates in the binaries, each with a version, and omits test-only dependencies.
     #[test]
     fn the_bill_is_complete() {
-        let bill = super::of(&Workspace::find().unwrap().metadata().unwrap()).unwrap();
+        let bill = super::of(&crate::metadata::load(&Workspace::find().unwrap()).unwrap()).unwrap();
         let bill: Value = serde_json::from_str(&bill).unwrap();
         let components = bill["components"].as_array().unwrap();
         let named = |name: &str| components.iter().any(|component| component["name"] == name);

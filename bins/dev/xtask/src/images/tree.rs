@@ -50,7 +50,7 @@ pub(super) fn fill(workspace: &Workspace, programs: &Path, profile: ImageProfile
     write(&root.join("etc/nsswitch.conf"), "hosts: files dns\n")?;
     write(
         &root.join("usr/share/bloodraven/sbom.cdx.json"),
-        &sbom::of(&workspace.metadata()?)?,
+        &sbom::of(&crate::metadata::load(workspace)?)?,
     )?;
     open_to_all(root)?;
     for name in SHARED {

@@ -1,8 +1,9 @@
 //! Checks the dependency graph against the layer table, and reports all violations.
 
-use bloodraven_tasks::metadata::{Graph, Package};
+use cargo_metadata::Package;
 
 use super::table::{CLIENTS, CRATES, EXTRA_DEPENDENCIES, IMPURE, INDEPENDENT, Layer, PURE};
+use crate::metadata::{Dependency, Graph};
 
 /// Returns one message for each dependency that the table forbids.
 pub(crate) fn forbidden_dependencies(graph: &Graph<'_>) -> Vec<String> {
@@ -15,11 +16,11 @@ pub(crate) fn forbidden_dependencies(graph: &Graph<'_>) -> Vec<String> {
             ));
             continue;
         };
-        for (dependency, edge) in graph.dependencies(member) {
-            if graph.is_member(dependency) {
-                problems.extend(check_internal(member, layer, dependency, edge.is_shipped()));
-            } else if edge.is_shipped() {
-                problems.extend(check_client(member, layer, dependency));
+        for Dependency { package, is_shipped } in graph.dependencies(member) {
+            if graph.is_member(package) {
+                problems.extend(check_internal(member, layer, package, is_shipped));
+            } else if is_shipped {
+                problems.extend(check_client(member, layer, package));
             }
         }
         if PURE.contains(&layer)
@@ -76,7 +77,7 @@ fn is_inherited(line: &str) -> bool {
 fn layer_of(package: &Package) -> Option<Layer> {
     let named = CRATES
         .iter()
-        .find(|(name, _)| *name == package.name)
+        .find(|(name, _)| package.name == *name)
         .map(|(_, layer)| *layer);
     let in_bins = package
         .manifest_path
@@ -116,7 +117,7 @@ fn check_internal(member: &Package, layer: Layer, dependency: &Package, shipped:
 }
 
 fn check_client(member: &Package, layer: Layer, dependency: &Package) -> Option<String> {
-    let (client, owners) = CLIENTS.iter().find(|(client, _)| *client == dependency.name)?;
+    let (client, owners) = CLIENTS.iter().find(|(client, _)| dependency.name == *client)?;
     let allowed = layer == Layer::Development || owners.contains(&member.name.as_str());
     (!allowed).then(|| {
         format!(
@@ -130,7 +131,8 @@ fn check_client(member: &Package, layer: Layer, dependency: &Package) -> Option<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bloodraven_tasks::metadata::Metadata;
+    use cargo_metadata::Metadata;
+    use serde_json::json;
 
     /// Builds a sample workspace, with dependencies given as `(from, to, kind)`.
     fn workspace(arrows: &[(&str, &str, Option<&str>)]) -> Metadata {
@@ -144,7 +146,12 @@ mod tests {
             ("bloodraven-fencer", "bins/fencer"),
         ];
         let others = ["tokio", "mio-like", "mysql_async"];
-        let package = |name: &str, folder: &str| serde_json::json!({ "id": name, "name": name, "manifest_path": format!("/w/{folder}/Cargo.toml") });
+        let package = |name: &str, folder: &str| {
+            json!({
+                "id": name, "name": name, "version": "1.0.0", "manifest_path": format!("/w/{folder}/Cargo.toml"),
+                "dependencies": [], "targets": [], "features": {},
+            })
+        };
         let packages: Vec<_> = members
             .iter()
             .map(|(name, folder)| package(name, folder))
@@ -158,15 +165,18 @@ mod tests {
                 let deps: Vec<_> = arrows
                     .iter()
                     .filter(|(from, _, _)| *from == name)
-                    .map(|(_, to, kind)| serde_json::json!({ "pkg": to, "dep_kinds": [{ "kind": kind }] }))
+                    .map(|(_, to, kind)| json!({ "name": to, "pkg": to, "dep_kinds": [{ "kind": kind }] }))
                     .collect();
-                serde_json::json!({ "id": name, "deps": deps })
+                json!({ "id": name, "deps": deps, "dependencies": [] })
             })
             .collect();
-        serde_json::from_value(serde_json::json!({
+        serde_json::from_value(json!({
             "packages": packages,
             "workspace_members": members.map(|(name, _)| name),
             "resolve": { "nodes": nodes },
+            "workspace_root": "/w",
+            "target_directory": "/w/target",
+            "version": 1,
         }))
         .unwrap()
     }

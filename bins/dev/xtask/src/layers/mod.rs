@@ -7,15 +7,16 @@ mod table;
 use anyhow::{Context, bail};
 
 use bloodraven_tasks::Workspace;
-use bloodraven_tasks::metadata::Graph;
+
+use crate::metadata::{self, Graph};
 
 /// Checks every dependency and manifest in the workspace.
 pub(crate) fn run(workspace: &Workspace) -> anyhow::Result<()> {
-    let metadata = workspace.metadata()?;
+    let metadata = metadata::load(workspace)?;
     let graph = Graph::new(&metadata);
     let mut problems = check::forbidden_dependencies(&graph);
     for member in graph.members() {
-        let path = &member.manifest_path;
+        let path = member.manifest_path.as_std_path();
         let text = std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
         problems.extend(check::manifest_problems(&member.name, &text));
         problems.extend(circles::problems(&member.name, &path.with_file_name("src"))?);

@@ -1,12 +1,12 @@
 //! The progress display on standard error: updated in place on a terminal, otherwise printed periodically.
 
 use std::collections::BTreeMap;
-use std::io::{IsTerminal, Write};
+use std::io::Write;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bloodraven_server_binaries::{Part, Progress};
-use bloodraven_tasks::pulse::clock;
+use indicatif::{FormattedDuration, MultiProgress, ProgressBar, ProgressStyle};
 
 /// How often a terminal is redrawn.
 pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
@@ -14,99 +14,93 @@ pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 const LOG_INTERVAL: Duration = Duration::from_secs(8);
 /// Tasks that finish sooner than this are not reported.
 const MIN_REPORTED_DURATION: Duration = Duration::from_secs(2);
-/// Lines are truncated to this width so that they do not wrap.
-const WIDTH: usize = 78;
+/// The line of a running task.
+const TEMPLATE: &str = "{elapsed_precise}  {prefix:8} {wide_msg}";
 
 /// Displays the running tasks by name.
 pub(crate) struct Screen {
     begun: Instant,
-    is_terminal: bool,
+    bars: MultiProgress,
     state: Mutex<State>,
 }
 
 struct State {
-    tasks: BTreeMap<String, String>,
-    /// The number of lines to overwrite on the next redraw.
-    drawn: usize,
-    /// The time of the last output.
+    tasks: BTreeMap<String, ProgressBar>,
     last_output: Instant,
 }
 
 impl Screen {
-    /// Creates a display, detecting whether standard error is a terminal.
     pub(crate) fn new() -> Self {
-        let state = State {
-            tasks: BTreeMap::new(),
-            drawn: 0,
-            last_output: Instant::now(),
-        };
         Self {
             begun: Instant::now(),
-            is_terminal: std::io::stderr().is_terminal(),
-            state: Mutex::new(state),
+            bars: MultiProgress::new(),
+            state: Mutex::new(State {
+                tasks: BTreeMap::new(),
+                last_output: Instant::now(),
+            }),
         }
     }
 
     /// Whether lines can be updated in place.
-    pub(crate) const fn is_terminal(&self) -> bool {
-        self.is_terminal
+    pub(crate) fn is_terminal(&self) -> bool {
+        !self.bars.is_hidden()
     }
 
     /// Updates a task's progress.
     pub(crate) fn set(&self, task: &str, text: &str) {
-        self.lock().tasks.insert(task.to_owned(), text.to_owned());
+        let mut state = self.lock();
+        let bar = state.tasks.entry(task.to_owned()).or_insert_with(|| {
+            let style = ProgressStyle::with_template(TEMPLATE).unwrap_or_else(|_| ProgressStyle::default_spinner());
+            let bar = ProgressBar::hidden().with_style(style).with_prefix(task.to_owned());
+            self.bars.add(bar.with_elapsed(self.begun.elapsed()))
+        });
+        bar.set_message(text.to_owned());
     }
 
     /// Marks a task as finished. Short tasks are not reported.
     pub(crate) fn finish(&self, task: &str, text: &str) {
+        self.remove_task(task);
         if self.begun.elapsed() >= MIN_REPORTED_DURATION {
-            self.print_line(&format!("{}  {task:<8} {text}", clock(self.begun.elapsed())));
+            self.print_with_time(&format!("{task:<8} {text}"));
         }
-        self.lock().tasks.remove(task);
     }
 
     /// Prints a permanent line.
     pub(crate) fn print_line(&self, line: &str) {
-        let mut state = self.lock();
-        self.write(&mut state, &format!("{line}\n"), 0);
+        // `MultiProgress::println` would drop the line without a terminal. A closed standard error must not fail the
+        // task.
+        let _ = self.bars.suspend(|| writeln!(std::io::stderr(), "{line}"));
+        self.lock().last_output = Instant::now();
     }
 
     /// Redraws the tasks or, without a terminal, prints them if there has been no recent output.
     pub(crate) fn show(&self) {
-        let mut state = self.lock();
-        let time = clock(self.begun.elapsed());
-        let mut tasks = state.tasks.iter();
-        if self.is_terminal {
-            let lines: Vec<String> = tasks.map(|(task, text)| format!("{time}  {task:<8} {text}")).collect();
-            let lines: String = lines.iter().map(|line| truncate(line) + "\n").collect();
-            let count = state.tasks.len();
-            self.write(&mut state, &lines, count);
+        let state = self.lock();
+        if self.is_terminal() {
+            state.tasks.values().for_each(ProgressBar::tick);
         } else if state.last_output.elapsed() >= LOG_INTERVAL {
-            let first = tasks.next().map(|(task, text)| format!("{task} {text}"));
-            let summary = tasks.fold(first.unwrap_or_default(), |summary, (task, text)| {
-                format!("{summary}; {task} {text}")
-            });
-            self.write(&mut state, &format!("{time}  {summary}\n"), 0);
+            let tasks = state.tasks.iter();
+            let tasks: Vec<String> = tasks.map(|(task, bar)| format!("{task} {}", bar.message())).collect();
+            drop(state);
+            self.print_with_time(&tasks.join("; "));
         }
     }
 
     /// Erases the progress lines.
     pub(crate) fn clear(&self) {
-        let mut state = self.lock();
-        self.write(&mut state, "", 0);
+        for bar in std::mem::take(&mut self.lock().tasks).into_values() {
+            bar.finish_and_clear();
+        }
     }
 
-    /// Overwrites the progress lines with `text`, whose last `drawn` lines are overwritten by the next call.
-    fn write(&self, state: &mut State, text: &str, drawn: usize) {
-        let over = if state.drawn > 0 {
-            format!("\x1b[{}F\x1b[J", state.drawn)
-        } else {
-            String::new()
-        };
-        // A closed standard error must not fail the task.
-        let _ = std::io::stderr().write_all((over + text).as_bytes());
-        state.drawn = drawn;
-        state.last_output = Instant::now();
+    fn remove_task(&self, task: &str) {
+        if let Some(bar) = self.lock().tasks.remove(task) {
+            bar.finish_and_clear();
+        }
+    }
+
+    fn print_with_time(&self, text: &str) {
+        self.print_line(&format!("{}  {text}", FormattedDuration(self.begun.elapsed())));
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -121,26 +115,7 @@ impl Progress for Screen {
 
     fn done(&self, part: Part, message: &str) {
         let part = part.to_string();
-        self.print_line(&format!("{}  {part:<8} {message}", clock(self.begun.elapsed())));
-        self.lock().tasks.remove(&part);
-    }
-}
-
-fn truncate(line: &str) -> String {
-    if line.chars().count() <= WIDTH {
-        return line.to_owned();
-    }
-    line.chars().take(WIDTH - 1).chain(['…']).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{WIDTH, truncate};
-
-    /// Long lines are truncated, because the wrapped part would never be erased.
-    #[test]
-    fn long_lines_are_cut() {
-        assert_eq!(truncate("short"), "short");
-        assert_eq!(truncate(&"ä".repeat(200)).chars().count(), WIDTH);
+        self.remove_task(&part);
+        self.print_with_time(&format!("{part:<8} {message}"));
     }
 }

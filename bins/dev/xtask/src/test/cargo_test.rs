@@ -8,7 +8,7 @@ use bloodraven_tasks::cli::Level;
 use bloodraven_tasks::pulse::Pulse;
 use bloodraven_tasks::{LongTests, PART_VARIABLE, SITUATIONS_VARIABLE, Workspace};
 
-use super::level::{Count, is_provided, needs_servers, provided, test_targets};
+use super::level::{Count, Selection, is_provided, needs_servers, provided, test_targets};
 
 use super::{situations_folder, stacks};
 
@@ -16,16 +16,17 @@ use super::{situations_folder, stacks};
 pub(crate) fn run(
     workspace: &Workspace,
     level: Level,
-    (filter, long): (Option<&str>, LongTests),
+    selection: Selection<'_>,
 ) -> anyhow::Result<Count> {
+    let Selection { filter, long } = selection;
     let Some(arguments) = arguments(workspace, level)? else {
         return Ok(Count::default());
     };
-    let excluded = stacks::excluded(workspace, level, (filter, long))?;
+    let excluded = stacks::excluded(workspace, level, selection)?;
     let mut own: Vec<&str> = filter.into_iter().collect();
     own.extend((!excluded.is_empty()).then_some("--exact"));
     own.extend(excluded.iter().flat_map(|name| ["--skip", name]));
-    let mut count = run_and_count(workspace, (level, long), &arguments, &own)?;
+    let mut count = run_and_count(workspace, level, long, &arguments, &own)?;
     let provided = provided(level);
     if !provided.is_empty() {
         count.skipped.retain(|(name, _)| !is_provided(&provided, name));
@@ -34,7 +35,7 @@ pub(crate) fn run(
             Some(filter) => only.push(filter),
             None => only.extend(provided),
         }
-        count = count.plus(&run_and_count(workspace, (level, long), &arguments, &only)?);
+        count = count.plus(&run_and_count(workspace, level, long, &arguments, &only)?);
     }
     Ok(count)
 }
@@ -42,7 +43,8 @@ pub(crate) fn run(
 /// Runs the targets and counts the results.
 fn run_and_count(
     workspace: &Workspace,
-    (level, long): (Level, LongTests),
+    level: Level,
+    long: LongTests,
     targets: &[String],
     own: &[&str],
 ) -> anyhow::Result<Count> {

@@ -4,10 +4,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bloodraven_tasks::cli::Level;
-use bloodraven_tasks::{DRAGONFLY_VARIABLE, Workspace};
+use bloodraven_tasks::{DRAGONFLY_VARIABLE, LongTests, Workspace};
 
 /// Every level in the order in which they run.
 pub(crate) const LEVELS: [Level; 4] = [Level::Unit, Level::Doc, Level::Simulation, Level::Lab];
+
+/// The tests to run in each level.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Selection<'a> {
+    /// A substring of the tests' names.
+    pub(crate) filter: Option<&'a str>,
+    pub(crate) long: LongTests,
+}
 
 /// The results of a level.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -92,13 +100,12 @@ pub(crate) fn needs_servers(target: &str) -> bool {
 
 /// The names of the workspace's test targets for which `wanted` holds.
 pub(crate) fn test_targets(workspace: &Workspace, wanted: impl Fn(&str) -> bool) -> anyhow::Result<Vec<String>> {
-    let metadata = workspace.metadata()?;
+    let metadata = crate::metadata::load(workspace)?;
     let mut names: Vec<String> = metadata
-        .packages
-        .iter()
-        .filter(|package| metadata.workspace_members.contains(&package.id))
+        .workspace_packages()
+        .into_iter()
         .flat_map(|package| &package.targets)
-        .filter(|target| target.kind.iter().any(|kind| kind == "test") && wanted(&target.name))
+        .filter(|target| target.is_test() && wanted(&target.name))
         .map(|target| target.name.clone())
         .collect();
     names.sort();

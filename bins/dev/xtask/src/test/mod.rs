@@ -24,7 +24,7 @@ use bloodraven_tasks::{LongTests, Workspace};
 
 use crate::helper;
 use crate::prepare::{Build, Needed, prepare};
-pub(crate) use level::Count;
+pub(crate) use level::{Count, Selection};
 use level::{LEVELS, title};
 
 /// Setting this variable to 1 is equivalent to `--all`, for compatibility with the first release.
@@ -88,15 +88,15 @@ fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Lev
     if let LongTests::Part(_) = long {
         println!("running part {long} of the long tests; `cargo xtask test --all` runs all of them");
     }
+    let selection = Selection { filter: options.filter.as_deref(), long };
     let mut counts = Vec::new();
     for level in levels {
         println!("\n== {} ==", title(level));
         let started = Instant::now();
-        let filter = options.filter.as_deref();
         let count = match level {
-            Level::Unit | Level::Lab if nextest => nextest::run(workspace, level, (filter, long)),
-            Level::Unit | Level::Lab | Level::Doc => cargo_test::run(workspace, level, (filter, long)),
-            Level::Simulation => crate::sim::level(workspace, (filter, long)),
+            Level::Unit | Level::Lab if nextest => nextest::run(workspace, level, selection),
+            Level::Unit | Level::Lab | Level::Doc => cargo_test::run(workspace, level, selection),
+            Level::Simulation => crate::sim::level(workspace, selection),
         };
         let mut count = count.with_context(|| format!("running the {}", title(level)))?;
         count.elapsed = started.elapsed();

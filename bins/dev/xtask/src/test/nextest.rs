@@ -7,10 +7,10 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, bail};
 use bloodraven_tasks::cli::Level;
 use bloodraven_tasks::pulse::run_with_pulse;
-use bloodraven_tasks::{LongTests, PART_VARIABLE, SITUATIONS_VARIABLE, Workspace};
+use bloodraven_tasks::{PART_VARIABLE, SITUATIONS_VARIABLE, Workspace};
 use serde::Deserialize;
 
-use super::level::{Count, SERVER_TARGETS, ignore_reason, is_provided, provided};
+use super::level::{Count, SERVER_TARGETS, Selection, ignore_reason, is_provided, provided};
 
 use super::{junit, situations_folder, stacks};
 
@@ -55,8 +55,9 @@ pub(crate) fn is_installed(workspace: &Workspace) -> bool {
 pub(crate) fn run(
     workspace: &Workspace,
     level: Level,
-    (filter, long): (Option<&str>, LongTests),
+    selection: Selection<'_>,
 ) -> anyhow::Result<Count> {
+    let Selection { filter, long } = selection;
     let expression = expression(level);
     let command = |expression: &str| {
         let mut command = nextest(workspace, "run", expression, filter);
@@ -69,7 +70,7 @@ pub(crate) fn run(
         command.env("GOMAXPROCS", share.to_string()).env("GOGC", "400");
         command
     };
-    let excluded = stacks::excluded(workspace, level, (filter, long))?;
+    let excluded = stacks::excluded(workspace, level, selection)?;
     let excluded: Vec<String> = excluded.iter().map(|name| format!(" - test(={name})")).collect();
     let mut count = run_and_count(workspace, command(&format!("{expression}{}", excluded.concat())))?;
     let provided = provided(level);

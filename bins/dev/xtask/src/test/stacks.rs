@@ -7,6 +7,8 @@ use bloodraven_tasks::cli::Level;
 use bloodraven_tasks::pulse::Pulse;
 use bloodraven_tasks::{LongTests, Workspace};
 
+use super::level::Selection;
+
 /// The target of the full-stack tests.
 const TARGET: &str = "e2e";
 /// Name prefixes of the tests that always run: smoke tests, and tests that select a part of their own matrix.
@@ -22,9 +24,9 @@ const ALWAYS: [&str; 5] = [
 pub(super) fn excluded(
     workspace: &Workspace,
     level: Level,
-    (filter, long): (Option<&str>, LongTests),
+    selection: Selection<'_>,
 ) -> anyhow::Result<Vec<String>> {
-    if level != Level::Lab || filter.is_some() || long == LongTests::All {
+    if level != Level::Lab || selection.filter.is_some() || selection.long == LongTests::All {
         return Ok(Vec::new());
     }
     let _pulse = Pulse::begin("building tests");
@@ -33,7 +35,7 @@ pub(super) fn excluded(
     if !listed.status.success() {
         bail!("listing the tests of {TARGET} failed with {}", listed.status);
     }
-    Ok(of_other_parts(&String::from_utf8_lossy(&listed.stdout), long))
+    Ok(of_other_parts(&String::from_utf8_lossy(&listed.stdout), selection.long))
 }
 
 fn of_other_parts(listed: &str, long: LongTests) -> Vec<String> {
