@@ -4,23 +4,44 @@
 #
 # Each site has its own network. The "sites" network connects the sites, the controllers and the Service.
 
-# Settings shared by all Bloodraven components. The image is always built locally: no published image has this name.
+# Settings shared by all containers of the production image, which is always built locally.
+#
+# Only one service builds each image, because Compose v2 fails when several build the same tag: `version` builds the
+# production image, and `setup` the tools image. All other users of an image depend on its builder, directly or not.
+# Otherwise docker-compose 1.29, which ignores `pull_policy`, would try to pull the image.
 x-program: &program
   image: ${BLOODRAVEN_IMAGE:-bloodraven:dev}
-  build: { context: .., dockerfile: compose/Dockerfile }
   pull_policy: never
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   restart: unless-stopped
-  healthcheck: { test: [CMD, bloodraven-compose, ready], interval: 20s, timeout: 10s }
+  # Most images here have no tool for health checks, so `setup` copies a probe binary and its libraries to the `probe`
+  # volume. `ld.so` loads the binary with those libraries. If it needs none, as in a release build, `ld.so` is the
+  # binary itself.
+  healthcheck:
+    test: [CMD, /probe/ld.so, --library-path, /probe, /probe/bloodraven-compose, ready]
+    interval: 20s
+    timeout: 10s
+
+# Helper services and test clients, which are not in the production image.
+x-tool: &tool
+  <<: *program
+  image: ${BLOODRAVEN_TOOLS_IMAGE:-bloodraven:dev-tools}
+  healthcheck: { disable: true }
 
 # Jobs that run once per start. They wait for their servers themselves, which is faster than using health checks.
 x-once: &once
-  <<: *program
+  <<: *tool
   restart: "no"
-  healthcheck: { disable: true }
   user: "0:0"
+
+# Holds a site's network and PID namespaces.
+x-host: &host
+  <<: *tool
+  command: [bloodraven-compose, host]
+  init: true
+  depends_on: { setup: { condition: service_started } }
 
 x-mysql: &mysql
   image: ${MYSQL_IMAGE:-mysql:9.7}
@@ -39,7 +60,9 @@ x-sidecar: &sidecar
   command: [bloodraven-sidecar]
   # Run as the mysqld user, which can read the server's files and kill its process.
   user: "999:999"
-  depends_on: { prepare: { condition: service_completed_successfully } }
+  depends_on:
+    prepare: { condition: service_completed_successfully }
+    version: { condition: service_completed_successfully }
 
 x-beside: &beside
   BLOODRAVEN_KUBERNETES__KUBECONFIG: /run/bloodraven/kubeconfig
@@ -57,7 +80,7 @@ x-beside: &beside
 x-controller: &controller
   <<: *program
   networks: [sites]
-  volumes: ["controllers:/run/bloodraven:ro"]
+  volumes: ["controllers:/run/bloodraven:ro", "probe:/probe:ro"]
   depends_on: { open: { condition: service_completed_successfully } }
 
 x-settings: &settings
@@ -85,9 +108,6 @@ x-dragonfly: &dragonfly
   profiles: [dragonfly]
   depends_on: { setup: { condition: service_completed_successfully } }
 
-# These three images have no tool for health checks, so `setup` copies a probe binary and its libraries to the `probe`
-# volume. `ld.so` loads the binary with those libraries. If it needs none, as in a release image, `ld.so` is the binary
-# itself.
 x-nats: &nats
   # The Go servers share CPUs with everything else, so they collect garbage less often.
   environment: &go { GOGC: "300" }
@@ -101,10 +121,20 @@ x-nats: &nats
   depends_on: { setup: { condition: service_completed_successfully } }
 
 services:
+  # Builds the production image and logs its version.
+  version:
+    <<: *program
+    build: { context: .., dockerfile: compose/Dockerfile, target: production }
+    command: [bloodraven-sidecar, --version]
+    restart: "no"
+    healthcheck: { disable: true }
+    network_mode: none
+
   # Generates passwords, keys and certificates, each in a volume for its consumer, and writes ./kubeconfig and
   # ./nats-url for you.
   setup:
     <<: *once
+    build: { context: .., dockerfile: compose/Dockerfile, target: tools }
     command:
       - bloodraven-compose
       - setup
@@ -197,11 +227,8 @@ services:
 
   # The site iad: its network and PID namespaces, then its containers.
   iad:
-    <<: *program
-    command: [bloodraven-compose, host]
+    <<: *host
     hostname: iad
-    init: true
-    healthcheck: { disable: true }
     networks: [sites, iad]
   mysql-iad:
     <<: *mysql
@@ -217,7 +244,7 @@ services:
     environment: { <<: *beside, BLOODRAVEN_SIDECAR__SITE: iad }
     network_mode: service:iad
     pid: service:iad
-    volumes: ["sidecar-iad:/run/bloodraven", "socket-iad:/run/mysqld"]
+    volumes: ["sidecar-iad:/run/bloodraven", "socket-iad:/run/mysqld", "probe:/probe:ro"]
   valkey-iad:
     <<: *valkey
     command: [valkey-server, /run/caches/valkey.conf]
@@ -231,11 +258,8 @@ services:
 
   # The site pdx: its network and PID namespaces, then its containers.
   pdx:
-    <<: *program
-    command: [bloodraven-compose, host]
+    <<: *host
     hostname: pdx
-    init: true
-    healthcheck: { disable: true }
     networks: [sites, pdx]
   mysql-pdx:
     <<: *mysql
@@ -251,7 +275,7 @@ services:
     environment: { <<: *beside, BLOODRAVEN_SIDECAR__SITE: pdx }
     network_mode: service:pdx
     pid: service:pdx
-    volumes: ["sidecar-pdx:/run/bloodraven", "socket-pdx:/run/mysqld"]
+    volumes: ["sidecar-pdx:/run/bloodraven", "socket-pdx:/run/mysqld", "probe:/probe:ro"]
   valkey-pdx:
     <<: *valkey
     command: [valkey-server, /run/caches/valkey.conf]
@@ -265,11 +289,8 @@ services:
 
   # The site ord: its network and PID namespaces, then its containers.
   ord:
-    <<: *program
-    command: [bloodraven-compose, host]
+    <<: *host
     hostname: ord
-    init: true
-    healthcheck: { disable: true }
     networks: [sites, ord]
   mysql-ord:
     <<: *mysql
@@ -285,7 +306,7 @@ services:
     environment: { <<: *beside, BLOODRAVEN_SIDECAR__SITE: ord }
     network_mode: service:ord
     pid: service:ord
-    volumes: ["sidecar-ord:/run/bloodraven", "socket-ord:/run/mysqld"]
+    volumes: ["sidecar-ord:/run/bloodraven", "socket-ord:/run/mysqld", "probe:/probe:ro"]
   valkey-ord:
     <<: *valkey
     command: [valkey-server, /run/caches/valkey.conf]
@@ -380,7 +401,7 @@ services:
 
   # The primary Service. In a real cluster, kube-proxy does this.
   orders-primary:
-    <<: *program
+    <<: *tool
     command:
       - bloodraven-compose
       - service
@@ -391,7 +412,6 @@ services:
       - --site=pdx=pdx:3306
       - --site=ord=ord:3306
       - --kubeconfig=/run/bloodraven/kubeconfig
-    healthcheck: { disable: true }
     networks: [sites]
     ports: ["127.0.0.1:${MYSQL_PORT-13306}:3306"]
     volumes: ["client:/run/bloodraven:ro"]
@@ -399,7 +419,7 @@ services:
 
   # An application that writes through the Service and records every acknowledged write.
   client: &client
-    <<: *program
+    <<: *tool
     command:
       - bloodraven-ledger
       - write
@@ -409,7 +429,6 @@ services:
       - --prepare
       - --tick=${CLIENT_TICK:-200ms}
       - --slot=100ms
-    healthcheck: { disable: true }
     networks: [sites]
     volumes: ["client:/run/bloodraven:ro", "ledger:/ledger"]
     depends_on: { orders-primary: { condition: service_started } }

@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use crate::measured::Measured;
 use crate::outcome::{Outcome, Verdict};
 use crate::play::was_promoted;
-use crate::playground::{Parted, checked, copy_request, has_durability, is_ready, parted};
+use crate::playground::{Parted, checked, copy_request, has_durability, is_ready, parted, tools_image};
 use crate::scenario::object::{Fault, Object};
 use crate::scenario::{During, Load, Scenario, Shape};
 use crate::scene::FIRST;
@@ -302,7 +302,7 @@ impl Cluster<'_> {
     async fn start_clients(&self, group: &Group, broken: Duration, lasts: Duration) -> anyhow::Result<()> {
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), self.namespace);
         let password = json!({ "secretKeyRef": { "name": format!("mysql-{GROUP}-accounts"), "key": "app-password" } });
-        let image = self.image(&pods).await?;
+        let image = tools_image(&self.image(&pods).await?);
         let container = |name: &str, command: Value| {
             json!({
                 "name": name,
@@ -348,7 +348,8 @@ impl Cluster<'_> {
         while !runs(&pods.get(CLIENTS).await.context("reading the clients' pod")?) {
             if began.elapsed() > STEP_TIMEOUT {
                 bail!(
-                    "the clients of {} are not running after {STEP_TIMEOUT:?}; see kubectl describe pod {CLIENTS}",
+                    "the clients of {} are not running after {STEP_TIMEOUT:?}; check that the nodes can pull {image}, \
+                     and see kubectl describe pod {CLIENTS}",
                     group.key
                 );
             }

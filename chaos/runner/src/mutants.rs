@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 use bloodraven_tasks::Workspace;
 
 use crate::outcome::Result;
-use crate::playground::{Extras, docker};
+use crate::playground::{Extras, docker, tools_image};
 use crate::scenario::{SCENARIOS, Scenario};
 use crate::suite::{run_with_retries, with_group};
 
@@ -74,7 +74,7 @@ pub(crate) fn run(workspace: &Workspace, only: Option<&str>) -> anyhow::Result<(
             mutant.name, mutant.scenario
         ));
     }
-    docker(["image", "rm", IMAGE])?;
+    docker(["image", "rm", IMAGE, &tools_image(IMAGE)])?;
     println!("\n{}", lines.join("\n"));
     if unseen > 0 {
         bail!("{unseen} of {} missing safeguards were not detected", mutants.len());

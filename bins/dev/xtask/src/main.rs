@@ -1,5 +1,6 @@
 //! bloodraven-xtask: development tasks for a Bloodraven checkout. `cargo xtask --help` lists the subcommands.
 
+mod artifact;
 mod helper;
 mod images;
 mod layers;
@@ -7,6 +8,8 @@ mod metadata;
 mod package;
 mod platform;
 mod prepare;
+mod release;
+mod sbom;
 mod signals;
 mod sim;
 mod test;
@@ -38,6 +41,7 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
         Verb::Sim { arguments } => sim::run(workspace, arguments),
         Verb::Images(options) => images::run(workspace, options),
         Verb::Package(options) => package::run(workspace, options),
+        Verb::Release(options) => release::run(workspace, options),
         Verb::Part => {
             println!("{}", LongTests::asked_for(workspace, false, None));
             Ok(())

@@ -1,20 +1,20 @@
 //! `cargo xtask package`: packages the kubectl plugin for installation by hand or with Krew.
 //!
 //! ```text
-//! cargo build ─► programs, completion ─► kubectl-bloodraven-<version>-linux-<architecture>.tar.gz ─► its sum ─► bloodraven.yaml
+//! cargo build ─► programs, completion ─► kubectl-bloodraven-<version>-<os>-<architecture>.tar.gz ─► its sum ─► bloodraven.yaml
 //! ```
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Context;
 use bloodraven_server_binaries::{files, run as run_command};
 use bloodraven_tasks::Workspace;
-use bloodraven_tasks::cli::Package;
+use bloodraven_tasks::cli::{ImageProfile, Package};
 use serde_json::json;
 
+use crate::artifact::{self, Binaries, VERSION};
+use crate::platform::Platform;
 use crate::prepare::{Build, Needed, PLUGIN_PROGRAMS, prepare};
 
 /// The executable that kubectl runs for shell completion. It is a script because Krew rejects symlinks.
@@ -30,45 +30,50 @@ const CAVEATS: &str = "\
 To enable tab completion of groups and sites:
   ln -s kubectl-bloodraven ~/.krew/bin/kubectl_complete-bloodraven
 ";
-/// The CPU architecture, as Krew names it.
-const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") {
-    "arm64"
-} else {
-    "amd64"
-};
+
+/// One platform's entry in the Krew manifest.
+pub(crate) struct Download {
+    pub(crate) platform: Platform,
+    pub(crate) url: String,
+    pub(crate) sha256: String,
+}
 
 /// Builds and packages the plugin, and writes its Krew manifest.
 pub(crate) fn run(workspace: &Workspace, options: &Package) -> anyhow::Result<()> {
-    let programs = match &options.programs {
-        Some(folder) => folder.clone(),
-        None => build(workspace)?,
+    let binaries = Binaries {
+        directory: options.programs.clone().map_or_else(|| build(workspace), Ok)?,
+        profile: ImageProfile::Release,
     };
-    let beside = || workspace.programs().with_file_name("package");
-    let folder = options.out.clone().unwrap_or_else(beside);
-    let root = folder.join("root");
-    files::remove_all(&root)?;
-    files::create_dir(&root)?;
-    for name in PLUGIN_PROGRAMS {
-        std::fs::copy(programs.join(name), root.join(name)).with_context(|| format!("copying {name}"))?;
-    }
-    let completion = root.join(COMPLETION);
-    std::fs::write(&completion, COMPLETION_SCRIPT).with_context(|| format!("writing {COMPLETION}"))?;
-    std::fs::set_permissions(&completion, Permissions::from_mode(0o755))
-        .with_context(|| format!("making {COMPLETION} executable"))?;
-    std::fs::copy(workspace.path("LICENSE"), root.join("LICENSE")).context("copying LICENSE")?;
-    let version = env!("CARGO_PKG_VERSION");
-    let name = format!("kubectl-bloodraven-{version}-linux-{ARCHITECTURE}.tar.gz");
-    let archive = folder.join(&name);
-    pack(&root, &archive)?;
-    files::remove_all(&root)?;
-    let sum = run_command("package", Command::new("sha256sum").arg(&archive))?;
-    let sum = sum.split_whitespace().next().context("sha256sum printed no checksum")?;
-    let manifest = folder.join("bloodraven.yaml");
-    // JSON is YAML.
-    let text = serde_json::to_string_pretty(&krew(version, &options.url, sum)).context("writing the Krew manifest")?;
-    std::fs::write(&manifest, text + "\n").with_context(|| format!("writing {}", manifest.display()))?;
+    let default = || workspace.programs().with_file_name("package");
+    let out = options.out.clone().unwrap_or_else(default);
+    let archive = pack_plugin(workspace, &binaries, &out)?;
+    let download = Download {
+        platform: Platform::HOST,
+        url: options.url.clone(),
+        sha256: artifact::sha256(&archive)?,
+    };
+    let manifest = write_krew_manifest(&out, &[download], None)?;
     println!("{}\n{}", archive.display(), manifest.display());
     Ok(())
+}
+
+pub(crate) fn archive_name(platform: Platform) -> String {
+    format!("kubectl-bloodraven-{VERSION}-{platform}.tar.gz")
+}
+
+/// Writes this platform's archive to the directory `out`, and returns its path.
+pub(crate) fn pack_plugin(workspace: &Workspace, binaries: &Binaries, out: &Path) -> anyhow::Result<PathBuf> {
+    let root = out.join("root");
+    files::remove_all(&root)?;
+    binaries.install(&PLUGIN_PROGRAMS, &root)?;
+    let completion = root.join(COMPLETION);
+    artifact::write(&completion, COMPLETION_SCRIPT)?;
+    artifact::set_mode(&completion, 0o755)?;
+    artifact::copy(&workspace.path("LICENSE"), &root.join("LICENSE"))?;
+    let archive = out.join(archive_name(Platform::HOST));
+    pack(&root, &archive)?;
+    files::remove_all(&root)?;
+    Ok(archive)
 }
 
 /// Builds the plugin's binaries and returns their directory.
@@ -84,7 +89,8 @@ fn build(workspace: &Workspace) -> anyhow::Result<PathBuf> {
 
 /// Creates a reproducible archive: the same binaries give the same bytes on any machine.
 fn pack(root: &Path, archive: &Path) -> anyhow::Result<()> {
-    let mut tar = Command::new("tar");
+    // These options need GNU tar, which Homebrew installs as `gtar`.
+    let mut tar = Command::new(if Platform::HOST.is_linux() { "tar" } else { "gtar" });
     tar.args([
         "--create",
         "--sort=name",
@@ -108,22 +114,36 @@ fn pack(root: &Path, archive: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn krew(version: &str, url: &str, sum: &str) -> serde_json::Value {
-    json!({
+/// Writes the Krew manifest to the directory `out`, and returns its path.
+pub(crate) fn write_krew_manifest(
+    out: &Path,
+    downloads: &[Download],
+    homepage: Option<&str>,
+) -> anyhow::Result<PathBuf> {
+    let platforms = downloads.iter().map(|download| {
+        json!({
+            "selector": { "matchLabels": { "os": download.platform.os(), "arch": download.platform.architecture() } },
+            "uri": download.url,
+            "sha256": download.sha256,
+            "bin": PLUGIN_PROGRAMS[0],
+        })
+    });
+    let manifest = json!({
         "apiVersion": "krew.googlecontainertools.github.com/v1alpha2",
         "kind": "Plugin",
         "metadata": { "name": "bloodraven" },
         "spec": {
-            "version": format!("v{version}"),
+            "version": format!("v{VERSION}"),
+            "homepage": homepage.unwrap_or_default(),
             "shortDescription": "Move the MySQL primary between sites",
             "description": DESCRIPTION,
             "caveats": CAVEATS,
-            "platforms": [{
-                "selector": { "matchLabels": { "os": "linux", "arch": ARCHITECTURE } },
-                "uri": url,
-                "sha256": sum,
-                "bin": PLUGIN_PROGRAMS[0],
-            }],
+            "platforms": platforms.collect::<Vec<_>>(),
         },
-    })
+    });
+    let path = out.join("bloodraven.yaml");
+    // JSON is YAML.
+    let text = serde_json::to_string_pretty(&manifest).context("writing the Krew manifest")?;
+    artifact::write(&path, &(text + "\n"))?;
+    Ok(path)
 }

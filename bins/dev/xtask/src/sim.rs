@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::process::{Command, ExitStatus};
 
 use anyhow::{Context, bail};
-use bloodraven_tasks::pulse::Pulse;
 use bloodraven_tasks::Workspace;
+use bloodraven_tasks::pulse::Pulse;
 use serde::Deserialize;
 
 use crate::helper::build_binary;

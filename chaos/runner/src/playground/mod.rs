@@ -13,4 +13,5 @@ pub use group::{APPLICATION, ComposeGroup, Events, Parted, copy_request, has_dur
 pub use hardware::{DATA, Hardware, OWN_SITE};
 pub use lease::{LeaseTerm, WriteLease};
 pub use pods::{Pod, Pods, SITES};
+pub(crate) use project::tools_image;
 pub use project::{Extras, Project, checked, docker, with_project};

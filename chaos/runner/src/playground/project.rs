@@ -1,7 +1,7 @@
 //! A Compose project: the installed Docker Compose, with this project's settings.
 
 use std::collections::BTreeMap;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -19,6 +19,10 @@ use super::hardware::Hardware;
 const FILE: &str = "compose/compose.yaml";
 /// The Compose file's variable for the Bloodraven image.
 const IMAGE_VARIABLE: &str = "BLOODRAVEN_IMAGE";
+/// The Compose file's variable for the image with the helper services and the ledger.
+const TOOLS_IMAGE_VARIABLE: &str = "BLOODRAVEN_TOOLS_IMAGE";
+/// The environment variable that selects a Compose executable.
+const COMPOSE_VARIABLE: &str = "BLOODRAVEN_COMPOSE";
 /// The profiles of the compose file.
 const PROFILES: [&str; 5] = ["valkey", "dragonfly", "observability", "one-site", "judge"];
 /// The label on every resource that a project creates.
@@ -44,8 +48,8 @@ pub struct Extras {
 /// A project.
 #[derive(Debug)]
 pub struct Project {
-    /// `docker compose`, or `docker-compose` if only that is installed.
-    tool: &'static [&'static str],
+    /// The Compose executable and its leading arguments.
+    tool: Vec<OsString>,
     file: PathBuf,
     /// The project name. `None` for the project that the user starts manually, which is named in the compose directory.
     name: Option<String>,
@@ -82,6 +86,7 @@ impl Project {
     /// Creates a separate project with its own name, ports and directory.
     pub fn for_test(workspace: &Workspace, extras: &Extras) -> anyhow::Result<Self> {
         let tool = tool()?;
+        let tools_image = extras.image.as_deref().map(find_tools_image).transpose()?;
         let number = MADE.fetch_add(1, Ordering::Relaxed);
         let name = format!("bloodraven-test-{}-{number}", std::process::id());
         let folder = std::env::temp_dir().join(&name);
@@ -89,6 +94,7 @@ impl Project {
         let mut settings = free_ports(&["API_PORT", "NATS_PORT", "MYSQL_PORT", "PROMETHEUS_PORT"])?;
         settings.push(("BLOODRAVEN_FOLDER", folder.display().to_string()));
         settings.extend(extras.image.clone().map(|image| (IMAGE_VARIABLE, image)));
+        settings.extend(tools_image.map(|image| (TOOLS_IMAGE_VARIABLE, image)));
         let hardware = extras.hardware.then(|| Hardware::make(&folder)).transpose();
         let hardware = hardware.inspect_err(|_| drop(std::fs::remove_dir_all(&folder)))?;
         let unchecked = extras
@@ -273,9 +279,8 @@ impl Project {
     fn command<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> Command {
         // Any Docker Compose command may recreate containers.
         self.known().clear();
-        let mut words = self.tool.iter();
-        let mut command = Command::new(words.next().copied().unwrap_or("docker"));
-        command.args(words).arg("--file").arg(&self.file);
+        let mut command = command_from(&self.tool);
+        command.arg("--file").arg(&self.file);
         for file in &self.overrides {
             command.arg("--file").arg(file);
         }
@@ -363,20 +368,60 @@ pub fn checked(command: &str, output: Output) -> anyhow::Result<String> {
     bail!("{command} exited with {}: {}", output.status, said.trim())
 }
 
-/// Detects the installed Docker Compose command.
-fn tool() -> anyhow::Result<&'static [&'static str]> {
-    let answers = |words: &[&str]| {
-        let mut words = words.iter();
-        let mut command = Command::new(words.next().copied().unwrap_or_default());
-        let output = command.args(words).output();
+/// Returns the name of the tools image that `cargo xtask images --tag IMAGE` builds with `image`.
+pub(crate) fn tools_image(image: &str) -> String {
+    format!("{image}-tools")
+}
+
+/// Returns the image with the helper services of the same build as `image`. They must match, because they install that
+/// build's guard.
+fn find_tools_image(image: &str) -> anyhow::Result<String> {
+    let tools = tools_image(image);
+    if docker(["image", "inspect", &tools]).is_ok() {
+        return Ok(tools);
+    }
+    // Images before version 0.2.0 contain the tools themselves.
+    docker([
+        "run",
+        "--rm",
+        "--network=none",
+        image,
+        "bloodraven-compose",
+        "--version",
+    ])
+    .with_context(|| {
+        format!("{tools} is missing; build it with `cargo xtask images --tag {image}` in a checkout of that version")
+    })?;
+    Ok(image.to_owned())
+}
+
+/// Builds a command from an executable and its arguments.
+fn command_from(words: &[OsString]) -> Command {
+    let mut words = words.iter();
+    let mut command = Command::new(words.next().cloned().unwrap_or_default());
+    command.args(words);
+    command
+}
+
+/// Returns the Compose command that the environment selects, or else the installed one.
+fn tool() -> anyhow::Result<Vec<OsString>> {
+    let responds = |words: &[OsString]| {
+        let output = command_from(words).arg("version").output();
         output.is_ok_and(|output| output.status.success())
     };
-    if !answers(&["docker", "version"]) {
+    if !responds(&["docker".into()]) {
         bail!("Docker is not installed or not responding; check `docker version`");
     }
-    let tools: [&'static [&'static str]; 2] = [&["docker", "compose"], &["docker-compose"]];
-    let found = tools
-        .into_iter()
-        .find(|tool| answers(&[*tool, &["version"][..]].concat()));
+    if let Some(selected) = std::env::var_os(COMPOSE_VARIABLE).filter(|selected| !selected.is_empty()) {
+        if !responds(std::slice::from_ref(&selected)) {
+            bail!(
+                "`{} version` failed; set {COMPOSE_VARIABLE} to a Compose executable, or unset it",
+                selected.display()
+            );
+        }
+        return Ok(vec![selected]);
+    }
+    let tools = [vec!["docker".into(), "compose".into()], vec!["docker-compose".into()]];
+    let found = tools.into_iter().find(|tool| responds(tool));
     found.context("Docker Compose is not installed; install the plugin (https://docs.docker.com/compose/install)")
 }

@@ -54,6 +54,8 @@ pub enum Verb {
     Images(Images),
     /// Package the kubectl plugin with its shell completion, and write its Krew manifest.
     Package(Package),
+    /// Build, sign and publish a release: images, charts, plugin archives, checksums and SBOMs.
+    Release(Release),
     /// Start, test and stop Bloodraven in containers, using `compose/compose.yaml`.
     #[command(subcommand)]
     Compose(Compose),
@@ -259,6 +261,50 @@ pub struct Package {
     /// Package the binaries in this directory instead of building them.
     #[arg(long, value_name = "FOLDER")]
     pub programs: Option<PathBuf>,
+}
+
+/// The options of `cargo xtask release`.
+#[derive(Clone, Debug, Args)]
+pub struct Release {
+    /// The step to run. Default: `build`, `assemble` and, with `--key`, `sign`, none of which uploads anything.
+    #[arg(value_enum)]
+    pub step: Option<ReleaseStep>,
+    /// The repository's home page. Krew downloads the plugin from `URL/releases/download/TAG`.
+    #[arg(long, value_name = "URL", env = "BLOODRAVEN_RELEASE_REPOSITORY")]
+    pub repository: String,
+    /// The registry's host and path. The image is `PREFIX/bloodraven`, and the charts are in `PREFIX/charts`.
+    #[arg(long, value_name = "PREFIX", env = "BLOODRAVEN_RELEASE_REGISTRY")]
+    pub registry: String,
+    /// The Git tag, which must be `v` followed by the workspace's version.
+    #[arg(long, env = "BLOODRAVEN_RELEASE_TAG")]
+    pub tag: Option<String>,
+    /// The build profile of the binaries. `dev` is for rehearsals, and lets `publish` omit platforms.
+    #[arg(long, value_enum, default_value_t = ImageProfile::Release)]
+    pub profile: ImageProfile,
+    /// Sign with this cosign key, offline. Default: keyless signing, which is recorded in Sigstore's public log.
+    #[arg(long, value_name = "FILE")]
+    pub key: Option<PathBuf>,
+    /// The output directory. Default: `target/dist/TAG`.
+    #[arg(long, value_name = "DIR")]
+    pub out: Option<PathBuf>,
+    /// Package the binaries in this directory instead of building them.
+    #[arg(long, value_name = "DIR")]
+    pub programs: Option<PathBuf>,
+}
+
+/// A step of a release, in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum ReleaseStep {
+    /// Check that the tag, the workspace, the charts and the manifests name the same version. Every step does this.
+    Check,
+    /// Build this platform's plugin archive and, on Linux, its image, each with an SBOM.
+    Build,
+    /// Package the charts, and write the Krew manifest and checksums for all platforms in the output directory.
+    Assemble,
+    /// Sign the checksums with cosign.
+    Sign,
+    /// Push the images and charts to the registry, and sign them.
+    Publish,
 }
 
 /// The build profile of an image's binaries.

@@ -8,15 +8,17 @@ use bloodraven_server_binaries::{files, run};
 use serde_json::{Value, json};
 
 use super::docker;
+use crate::artifact::sha256;
+use crate::platform::Platform;
 
 /// An image.
-pub(super) struct Archive<'a> {
+pub(crate) struct Archive {
     /// The image's name and tag.
-    pub(super) name: &'a str,
+    pub(super) name: String,
     /// The layers, lowest first.
     pub(super) layers: Vec<Layer>,
     /// The runtime configuration, as `docker image inspect` shows it.
-    pub(super) config: Value,
+    pub(crate) config: Value,
     /// The timestamp of the sources, in seconds since the Unix epoch.
     pub(super) created: u64,
 }
@@ -61,75 +63,78 @@ impl Layer {
     }
 }
 
-impl Archive<'_> {
-    /// Builds the archive in `folder` and loads it into Docker, unless Docker already has an identical image.
-    pub(super) fn load(&self, folder: &Path) -> anyhow::Result<()> {
-        files::remove_all(folder)?;
-        files::create_dir(folder)?;
-        let mut names = Vec::new();
-        for (number, layer) in self.layers.iter().enumerate() {
-            let name = format!("{number}.tar");
-            layer.pack(&folder.join(&name), self.created)?;
-            names.push(name);
+impl Archive {
+    /// Loads the image into Docker, unless Docker already has an identical one. `scratch` is removed afterwards.
+    pub(super) fn load(&self, scratch: &Path) -> anyhow::Result<()> {
+        let id = self.write_parts(scratch)?;
+        let reference = format!("sha256:{id}");
+        if docker::output(["image", "inspect", "--format", "{{.Id}}", &reference]).is_ok() {
+            docker::output(["tag", &reference, &self.name])?;
+        } else {
+            let file = scratch.join("image.tar");
+            self.pack(scratch, &id, &file)?;
+            docker::load(&file)?;
         }
-        let sums = names
-            .iter()
-            .map(|name| sum(folder, name))
-            .collect::<anyhow::Result<Vec<_>>>()?;
-        let diffs: Vec<String> = sums.iter().map(|sum| format!("sha256:{sum}")).collect();
+        let size = docker::output(["image", "inspect", "--format", "{{.Size}}", &self.name])?;
+        let megabytes = size.trim().parse::<u64>().unwrap_or_default() / 1_000_000;
+        println!("{}  {reference}  {megabytes} MB", self.name);
+        Ok(files::remove_all(scratch)?)
+    }
+
+    /// Writes the image to `file`. `scratch` is removed afterwards.
+    pub(crate) fn save(&self, scratch: &Path, file: &Path) -> anyhow::Result<()> {
+        let id = self.write_parts(scratch)?;
+        if let Some(directory) = file.parent() {
+            files::create_dir(directory)?;
+        }
+        self.pack(scratch, &id, file)?;
+        Ok(files::remove_all(scratch)?)
+    }
+
+    fn layer_names(&self) -> Vec<String> {
+        (0..self.layers.len()).map(|number| format!("{number}.tar")).collect()
+    }
+
+    /// Writes the layers and the configuration to `scratch`, and returns the image's ID.
+    fn write_parts(&self, scratch: &Path) -> anyhow::Result<String> {
+        files::remove_all(scratch)?;
+        files::create_dir(scratch)?;
+        let mut diffs = Vec::new();
+        for (layer, name) in self.layers.iter().zip(self.layer_names()) {
+            let file = scratch.join(name);
+            layer.pack(&file, self.created)?;
+            diffs.push(format!("sha256:{}", sha256(&file)?));
+        }
         let created = docker::date(self.created)?;
-        let history: Vec<Value> = names
-            .iter()
-            .map(|_| json!({ "created": created, "created_by": "cargo xtask images" }))
-            .collect();
+        let history = vec![json!({ "created": created, "created_by": "cargo xtask images" }); diffs.len()];
         let config = json!({
-            "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },
+            "architecture": Platform::HOST.architecture(),
             "os": "linux",
             "created": created,
             "config": self.config,
             "rootfs": { "type": "layers", "diff_ids": diffs },
             "history": history,
         });
-        files::write_private(&folder.join("config.json"), config.to_string().as_bytes())?;
-        let id = sum(folder, "config.json")?;
-        if docker::output(["image", "inspect", "--format", "{{.Id}}", &format!("sha256:{id}")]).is_ok() {
-            docker::output(["tag", &format!("sha256:{id}"), self.name])?;
-        } else {
-            self.import(folder, &id, &names)?;
-        }
-        let size = docker::output(["image", "inspect", "--format", "{{.Size}}", self.name])?;
-        let megabytes = size.trim().parse::<u64>().unwrap_or_default() / 1_000_000;
-        println!("{}  sha256:{id}  {megabytes} MB", self.name);
-        files::remove_all(folder)?;
-        Ok(())
+        let file = scratch.join("config.json");
+        files::write_private(&file, config.to_string().as_bytes())?;
+        let id = sha256(&file)?;
+        std::fs::rename(file, scratch.join(format!("{id}.json"))).context("renaming the image configuration")?;
+        Ok(id)
     }
 
-    fn import(&self, folder: &Path, id: &str, layers: &[String]) -> anyhow::Result<()> {
-        let config = format!("{id}.json");
-        std::fs::rename(folder.join("config.json"), folder.join(&config))
-            .context("renaming the image configuration")?;
+    fn pack(&self, scratch: &Path, id: &str, file: &Path) -> anyhow::Result<()> {
+        let (config, layers) = (format!("{id}.json"), self.layer_names());
         let manifest = json!([{ "Config": config, "RepoTags": [self.name], "Layers": layers }]);
-        files::write_private(&folder.join("manifest.json"), manifest.to_string().as_bytes())?;
-        let image = folder.join("image.tar");
+        files::write_private(&scratch.join("manifest.json"), manifest.to_string().as_bytes())?;
         let mut tar = Command::new("tar");
         tar.arg("--create")
             .arg("--file")
-            .arg(&image)
+            .arg(file)
             .arg("--directory")
-            .arg(folder);
+            .arg(scratch);
         run("images", tar.args(["manifest.json", &config]).args(layers))?;
-        docker::output(["load".as_ref(), "--input".as_ref(), image.as_os_str()])?;
         Ok(())
     }
-}
-
-fn sum(folder: &Path, name: &str) -> anyhow::Result<String> {
-    let stdout = run("images", Command::new("sha256sum").arg(name).current_dir(folder))?;
-    let sum = stdout
-        .split_whitespace()
-        .next()
-        .context("sha256sum printed no checksum")?;
-    Ok(sum.to_owned())
 }
 
 #[cfg(test)]
@@ -138,7 +143,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
     use std::time::{Duration, SystemTime};
 
-    use super::{Layer, sum};
+    use super::{Layer, sha256};
     use crate::images::tree::open_to_all;
 
     /// A layer does not depend on the files' modification times, creation order or umask.
@@ -156,7 +161,7 @@ mod tests {
             }
             open_to_all(&root).unwrap();
             Layer::of_root(root).pack(&folder.path().join("0.tar"), 1).unwrap();
-            sum(folder.path(), "0.tar").unwrap()
+            sha256(&folder.path().join("0.tar")).unwrap()
         };
         let first = packed(["a", "b", "c"], 100, 0o755);
         assert_eq!(first, packed(["c", "a", "b"], 200, 0o700));

@@ -9,11 +9,7 @@ use bloodraven_server_binaries::{files, run};
 use bloodraven_tasks::Workspace;
 use serde_json::{Map, Value};
 
-/// The Dockerfile, and the first line of its final stage.
 const DOCKERFILE: &str = "compose/Dockerfile";
-const FINAL_STAGE: &str = "\nFROM scratch\n";
-/// The line of the final stage that copies the files.
-const FILES: &str = "COPY --from=build /image/ /";
 /// The runtime configuration fields to keep. Docker adds others.
 const CONFIGURATION: [&str; 9] = [
     "User",
@@ -56,7 +52,7 @@ impl Origin {
 }
 
 /// Fails early if Docker is not available.
-pub(super) fn check() -> anyhow::Result<()> {
+pub(crate) fn check() -> anyhow::Result<()> {
     match Command::new("docker")
         .args(["version", "--format", "{{.Server.Version}}"])
         .output()
@@ -75,8 +71,13 @@ pub(super) fn check() -> anyhow::Result<()> {
 }
 
 /// Runs `docker` and returns its standard output.
-pub(super) fn output<A: AsRef<OsStr>>(arguments: impl IntoIterator<Item = A>) -> anyhow::Result<String> {
+pub(crate) fn output<A: AsRef<OsStr>>(arguments: impl IntoIterator<Item = A>) -> anyhow::Result<String> {
     Ok(run("images", Command::new("docker").args(arguments))?)
+}
+
+/// Loads an image archive into Docker.
+pub(crate) fn load(file: &Path) -> anyhow::Result<()> {
+    output(["load".as_ref(), "--input".as_ref(), file.as_os_str()]).map(drop)
 }
 
 /// Formats a Unix timestamp as RFC 3339, as image metadata requires.
@@ -89,17 +90,28 @@ pub(super) fn date(seconds: u64) -> anyhow::Result<String> {
     Ok(text.trim().to_owned())
 }
 
-/// Returns the runtime configuration of the Dockerfile's final stage, by building that stage without its files and
+/// Returns one stage of the Dockerfile as a Dockerfile of its own, which copies an empty file instead of the binaries.
+fn without_files(dockerfile: &str, stage: &str) -> anyhow::Result<String> {
+    let (_, rest) = dockerfile
+        .split_once(&format!("\nFROM scratch AS {stage}\n"))
+        .with_context(|| format!("{DOCKERFILE} has no line `FROM scratch AS {stage}`"))?;
+    let body = rest.split("\nFROM ").next().unwrap_or(rest);
+    let body = body.replace(&format!("COPY --from=build /image/{stage}/ /"), "COPY empty /");
+    Ok(format!("FROM scratch\n{body}"))
+}
+
+/// Returns the runtime configuration of one of the Dockerfile's stages, by building that stage without its files and
 /// inspecting the result.
-pub(super) fn final_stage(workspace: &Workspace, origin: &Origin, scratch: &Path) -> anyhow::Result<Value> {
-    let text = files::read_text(&workspace.path(DOCKERFILE))?;
-    let (_, stage) = text
-        .split_once(FINAL_STAGE)
-        .with_context(|| format!("{DOCKERFILE} has no `FROM scratch` stage"))?;
+pub(super) fn stage_config(
+    workspace: &Workspace,
+    stage: &str,
+    origin: &Origin,
+    scratch: &Path,
+) -> anyhow::Result<Value> {
+    let dockerfile = without_files(&files::read_text(&workspace.path(DOCKERFILE))?, stage)?;
     let folder = scratch.join("stage");
     files::create_dir(&folder)?;
     files::write_private(&folder.join("empty"), b"")?;
-    let dockerfile = format!("{FINAL_STAGE}{}", stage.replace(FILES, "COPY empty /"));
     files::write_private(&folder.join("Dockerfile"), dockerfile.as_bytes())?;
     let mut build = Command::new("docker");
     build.args([
@@ -122,11 +134,33 @@ pub(super) fn final_stage(workspace: &Workspace, origin: &Origin, scratch: &Path
 
 #[cfg(test)]
 mod tests {
-    /// The Dockerfile's version label matches the workspace, so a plain `docker build` is labelled correctly too.
+    use super::without_files;
+    use crate::images::Image;
+
+    const DOCKERFILE: &str = include_str!("../../../../../compose/Dockerfile");
+
+    /// Each image's stage can be built without the build stage and without the other image.
     #[test]
-    fn the_image_has_the_version_of_the_workspace() {
-        let dockerfile = include_str!("../../../../../compose/Dockerfile");
-        let label = format!("org.opencontainers.image.version=\"{}\"", env!("CARGO_PKG_VERSION"));
-        assert!(dockerfile.contains(&label), "{label} is not in the Dockerfile");
+    fn stages_stand_alone() {
+        for image in Image::ALL {
+            let stage = without_files(DOCKERFILE, image.stage).unwrap();
+            assert_eq!(stage.matches("FROM ").count(), 1, "{stage}");
+            assert!(stage.contains("COPY empty /") && !stage.contains("--from"), "{stage}");
+        }
+    }
+
+    /// `docker build` without `--target` builds the last stage, which must be the production image.
+    #[test]
+    fn production_is_the_default_target() {
+        let last = DOCKERFILE.lines().rfind(|line| line.starts_with("FROM "));
+        assert_eq!(last, Some("FROM scratch AS production"));
+    }
+
+    /// Only downloads are cached. All clones on a machine share cache mounts, so compiled code would leak between them.
+    #[test]
+    fn compiled_code_is_not_cached() {
+        let mounts = DOCKERFILE.split_whitespace().filter(|word| word.contains("type=cache"));
+        let targets = mounts.flat_map(|mount| mount.split(',').filter_map(|option| option.strip_prefix("target=")));
+        assert_eq!(targets.collect::<Vec<_>>(), ["/usr/local/cargo/registry"]);
     }
 }

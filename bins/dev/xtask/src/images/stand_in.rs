@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::archive::{Archive, Layer};
 use super::{docker, tree};
+use crate::artifact;
 
 /// The lab parts that the stand-ins are built from.
 pub(super) const PARTS: &[Part] = &[Part::Mysql, Part::Nats, Part::Kube, Part::Valkey];
@@ -104,7 +105,7 @@ pub(super) fn make(scratch: &Path) -> anyhow::Result<()> {
             fields.insert("Labels".to_owned(), json!({ LABEL: packages }));
         }
         let archive = Archive {
-            name: stand_in.name,
+            name: stand_in.name.to_owned(),
             layers,
             config,
             created: 0,
@@ -121,16 +122,16 @@ fn base(folder: &Path) -> anyhow::Result<()> {
         link(&format!("usr/{name}"), &folder.join(name))?;
     }
     link("../run", &folder.join("var/run"))?;
-    tree::write(&folder.join("etc/passwd"), USERS)?;
-    tree::write(&folder.join("etc/group"), GROUPS)?;
-    tree::write(&folder.join("etc/nsswitch.conf"), "hosts: files dns\n")?;
+    artifact::write(&folder.join("etc/passwd"), USERS)?;
+    artifact::write(&folder.join("etc/group"), GROUPS)?;
+    artifact::write(&folder.join("etc/nsswitch.conf"), "hosts: files dns\n")?;
     tree::shared_folder(&folder.join("tmp"))
 }
 
 fn mysql(folder: &Path) -> anyhow::Result<Contents> {
     let (upper, data) = (folder.join("upper"), folder.join("data"));
     base(&upper)?;
-    tree::write(&upper.join("etc/my.cnf"), MYSQL_CONFIGURATION)?;
+    artifact::write(&upper.join("etc/my.cnf"), MYSQL_CONFIGURATION)?;
     files::create_dir(&upper.join("etc/mysql/conf.d"))?;
     for name in ["run/mysqld", "var/lib/mysql-files"] {
         tree::shared_folder(&upper.join(name))?;
@@ -202,10 +203,10 @@ fn api_server(folder: &Path) -> anyhow::Result<Contents> {
 
 /// Copies one binary and the shared libraries that it needs.
 fn copy_binary(folder: &Path, program: PathBuf, to: &str) -> anyhow::Result<()> {
-    tree::copy(&program, &folder.join(to))?;
+    artifact::copy(&program, &folder.join(to))?;
     tree::shared_folder(&folder.join("tmp"))?;
-    tree::write(&folder.join("etc/passwd"), USERS)?;
-    tree::write(&folder.join("etc/nsswitch.conf"), "hosts: files dns\n")?;
+    artifact::write(&folder.join("etc/passwd"), USERS)?;
+    artifact::write(&folder.join("etc/nsswitch.conf"), "hosts: files dns\n")?;
     tree::copy_libraries(&[program], folder)
 }
 

@@ -1,47 +1,31 @@
 //! The image's file system: binaries, CA certificates, users and the SBOM.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Context;
 use bloodraven_server_binaries::{files, run};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::ImageProfile;
 
-use super::sbom;
-use crate::prepare::IMAGE_PROGRAMS as PROGRAMS;
+use super::Image;
+use crate::artifact::{Binaries, copy, set_mode, write};
+use crate::{metadata, sbom};
 
 /// The system CA bundle, at the path that Debian and the official Rust image use.
 const CA_BUNDLE: &str = "etc/ssl/certs/ca-certificates.crt";
 /// The contents of `/etc/passwd`. The binaries run as 65532.
 const USERS: &str = "root:x:0:0:root:/:/\nnonroot:x:65532:65532:nonroot:/:/\n";
 const GROUPS: &str = "root:x:0:\nnonroot:x:65532:\n";
-/// World-writable directories, for mounting a volume or a tmpfs.
-const SHARED: [&str; 3] = ["tmp", "var/lib/bloodraven", "ledger"];
 
 /// Writes the image's files under `root`.
-pub(super) fn fill(workspace: &Workspace, programs: &Path, profile: ImageProfile, root: &Path) -> anyhow::Result<()> {
-    let folder = root.join("usr/bin");
-    files::create_dir(&folder)?;
-    for name in PROGRAMS {
-        let (from, to) = (programs.join(name), folder.join(name));
-        match profile {
-            ImageProfile::Release => copy(&from, &to)?,
-            // Symbols and debug information are three quarters of a dev binary.
-            ImageProfile::Dev => {
-                run(
-                    "images",
-                    Command::new("strip").arg("--strip-all").arg("-o").arg(&to).arg(&from),
-                )
-                .map(drop)?;
-            }
-        }
-        set_mode(&to, 0o755)?;
-    }
-    if profile == ImageProfile::Dev {
-        let built = PROGRAMS.map(|name| programs.join(name));
+pub(super) fn fill(workspace: &Workspace, image: Image, binaries: &Binaries, root: &Path) -> anyhow::Result<()> {
+    binaries.install(image.programs, &root.join("usr/bin"))?;
+    if binaries.profile == ImageProfile::Dev {
+        let built: Vec<PathBuf> = image
+            .programs
+            .iter()
+            .map(|name| binaries.directory.join(name))
+            .collect();
         copy_libraries(&built, root)?;
     }
     copy(&Path::new("/").join(CA_BUNDLE), &root.join(CA_BUNDLE))?;
@@ -50,10 +34,10 @@ pub(super) fn fill(workspace: &Workspace, programs: &Path, profile: ImageProfile
     write(&root.join("etc/nsswitch.conf"), "hosts: files dns\n")?;
     write(
         &root.join("usr/share/bloodraven/sbom.cdx.json"),
-        &sbom::of(&crate::metadata::load(workspace)?)?,
+        &sbom::generate(&metadata::load(workspace)?, sbom::Subject::Image, image.programs)?,
     )?;
     open_to_all(root)?;
-    for name in SHARED {
+    for name in image.mount_points {
         shared_folder(&root.join(name))?;
     }
     Ok(())
@@ -99,27 +83,6 @@ fn library(line: &str) -> Option<&str> {
 pub(super) fn shared_folder(path: &Path) -> anyhow::Result<()> {
     files::create_dir(path)?;
     set_mode(path, 0o1777)
-}
-
-pub(super) fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
-    if let Some(folder) = to.parent() {
-        files::create_dir(folder)?;
-    }
-    fs::copy(from, to).with_context(|| format!("copying {} to {}", from.display(), to.display()))?;
-    Ok(())
-}
-
-pub(super) fn write(path: &Path, text: &str) -> anyhow::Result<()> {
-    if let Some(folder) = path.parent() {
-        files::create_dir(folder)?;
-    }
-    fs::write(path, text).with_context(|| format!("writing {}", path.display()))?;
-    set_mode(path, 0o644)
-}
-
-fn set_mode(path: &Path, mode: u32) -> anyhow::Result<()> {
-    fs::set_permissions(path, Permissions::from_mode(mode))
-        .with_context(|| format!("setting the mode of {}", path.display()))
 }
 
 #[cfg(test)]

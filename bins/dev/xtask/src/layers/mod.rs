@@ -10,6 +10,12 @@ use bloodraven_tasks::Workspace;
 
 use crate::metadata::{self, Graph};
 
+/// Whether the layer table lists the crate as a development tool.
+#[cfg(test)]
+pub(crate) fn is_development_crate(name: &str) -> bool {
+    table::CRATES.contains(&(name, table::Layer::Development))
+}
+
 /// Checks every dependency and manifest in the workspace.
 pub(crate) fn run(workspace: &Workspace) -> anyhow::Result<()> {
     let metadata = metadata::load(workspace)?;

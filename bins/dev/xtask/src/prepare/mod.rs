@@ -18,10 +18,10 @@ use anyhow::Context;
 use bloodraven_server_binaries::{Part, check_tools, install_part};
 use bloodraven_tasks::Workspace;
 
+use crate::platform::Platform;
 use crate::signals;
 use screen::{REFRESH_INTERVAL, Screen};
-use selection::TARGET;
-pub(crate) use selection::{Build, DEVTOOLS, IMAGE_PROGRAMS, PLUGIN_PROGRAMS};
+pub(crate) use selection::{Build, DEVTOOLS, IMAGE_PROGRAMS, PLUGIN_PROGRAMS, TOOL_PROGRAMS};
 
 /// The prerequisites of a subcommand.
 pub(crate) struct Needed<'a> {
@@ -43,7 +43,10 @@ pub(crate) fn prepare(workspace: &Workspace, needed: &Needed<'_>) -> anyhow::Res
     }
     let programs = match (needed.build, needed.release) {
         (Build::Simulator, _) => workspace.programs().with_file_name("simulation"),
-        (build, _) if build.is_static() => workspace.programs().with_file_name(TARGET).join("release"),
+        (build, _) if build.is_static() => workspace
+            .programs()
+            .with_file_name(Platform::HOST.target())
+            .join("release"),
         (_, true) => workspace.programs().with_file_name("release"),
         (_, false) => workspace.programs(),
     };
@@ -101,8 +104,12 @@ fn start_tasks(workspace: &Workspace, needed: &Needed<'_>, screen: &Arc<Screen>)
 
 /// Configures a statically linked build whose binaries do not embed the local path of dependency sources.
 fn link_statically(cargo: &mut std::process::Command) {
-    // These binaries never unwind, so unwind tables would only serve backtraces, which are useless without symbols.
-    let mut flags = Vec::from(["-Ctarget-feature=+crt-static", "-Cforce-unwind-tables=no"].map(str::to_owned));
+    let mut flags = Vec::new();
+    // macOS has no static C library.
+    if Platform::HOST.is_linux() {
+        // These binaries never unwind, so unwind tables would only serve backtraces, which are useless without symbols.
+        flags.extend(["-Ctarget-feature=+crt-static", "-Cforce-unwind-tables=no"].map(str::to_owned));
+    }
     let library = std::process::Command::new("getconf").arg("GNU_LIBC_VERSION").output();
     if library.is_ok_and(|library| supports_packed_relocations(&String::from_utf8_lossy(&library.stdout))) {
         // Saves about 1 MB per binary.

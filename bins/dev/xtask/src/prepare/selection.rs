@@ -1,12 +1,16 @@
 //! The sets of binaries to build, and their initial build times.
 
+use std::collections::BTreeSet;
+
 use bloodraven_tasks::DEMO_BINARIES;
+
+use crate::platform::Platform;
 
 /// The binary that runs the lab and everything that uses it.
 pub(crate) const DEVTOOLS: &str = "bloodraven-devtools";
 
-/// The binaries in the container image.
-pub(crate) const IMAGE_PROGRAMS: [&str; 12] = [
+/// The binaries in the production image.
+pub(crate) const IMAGE_PROGRAMS: [&str; 10] = [
     "bloodraven-admission",
     "bloodraven-status-writer",
     "bloodraven-fencer",
@@ -16,20 +20,14 @@ pub(crate) const IMAGE_PROGRAMS: [&str; 12] = [
     "bloodraven-topology-manager",
     "bloodraven-publisher",
     "bloodraven-sidecar",
-    "bloodraven-ledger",
-    "bloodraven-compose",
     "kubectl-bloodraven",
 ];
 
+/// The binaries in the tools image, which the compose file and the chaos suite run.
+pub(crate) const TOOL_PROGRAMS: [&str; 2] = ["bloodraven-ledger", "bloodraven-compose"];
+
 /// The administrator's binaries: the kubectl plugin and its MySQL helper.
 pub(crate) const PLUGIN_PROGRAMS: [&str; 2] = ["kubectl-bloodraven", "kubectl-bloodraven-mysql"];
-
-/// The target of static builds. Passing it explicitly keeps build scripts and proc macros dynamically linked.
-pub(crate) const TARGET: &str = if cfg!(target_arch = "aarch64") {
-    "aarch64-unknown-linux-gnu"
-} else {
-    "x86_64-unknown-linux-gnu"
-};
 
 /// A set of binaries that are built together.
 ///
@@ -52,12 +50,16 @@ pub(crate) enum Build {
     Devtools,
     /// The devtools binary and the demo's binaries.
     Demonstration,
-    /// The image's binaries, statically linked.
+    /// Both images' binaries, statically linked.
     Image,
     /// The administrator's binaries, statically linked.
     Plugin,
-    /// The image's binaries in the test profile.
+    /// Both images' binaries in the test profile.
     DevImage,
+    /// The binaries that are released for this platform, statically linked.
+    Release,
+    /// The same binaries in the test profile.
+    DevRelease,
     /// Every binary that tests start. The simulator is excluded: it takes as long to build as half of the others.
     Everything,
 }
@@ -74,16 +76,26 @@ impl Build {
                 let programs = DEMO_BINARIES.iter().chain([&DEVTOOLS]);
                 programs.flat_map(|name| ["--bin", name]).collect()
             }
-            Self::DevImage => IMAGE_PROGRAMS.iter().flat_map(|name| ["--bin", name]).collect(),
-            Self::Image => with_explicit_target(&IMAGE_PROGRAMS),
-            Self::Plugin => with_explicit_target(&PLUGIN_PROGRAMS),
+            Self::Image | Self::DevImage => self.select_binaries(&[&IMAGE_PROGRAMS, &TOOL_PROGRAMS]),
+            Self::Release | Self::DevRelease if Platform::HOST.is_linux() => {
+                self.select_binaries(&[&IMAGE_PROGRAMS, &PLUGIN_PROGRAMS])
+            }
+            Self::Plugin | Self::Release | Self::DevRelease => self.select_binaries(&[&PLUGIN_PROGRAMS]),
             Self::Everything => vec!["--workspace", "--exclude", "bloodraven-sim", "--bins"],
         }
     }
 
+    fn select_binaries(self, lists: &[&[&'static str]]) -> Vec<&'static str> {
+        let names: BTreeSet<&str> = lists.concat().into_iter().collect();
+        // An explicit target keeps the link flags away from build scripts and proc macros, which must stay dynamic.
+        let target = self.is_static().then_some(["--target", Platform::HOST.target()]);
+        let binaries = names.into_iter().map(|name| ["--bin", name]);
+        target.into_iter().chain(binaries).flatten().collect()
+    }
+
     /// Whether the binaries are statically linked, to run on other machines.
     pub(super) const fn is_static(self) -> bool {
-        matches!(self, Self::Image | Self::Plugin)
+        matches!(self, Self::Image | Self::Plugin | Self::Release)
     }
 
     /// The binary whose presence shows that this set has been built before.
@@ -94,7 +106,7 @@ impl Build {
             Self::Ledger => "bloodraven-ledger",
             Self::Simulator | Self::TestSimulator => "bloodraven-simulate",
             Self::Image | Self::DevImage => "bloodraven-compose",
-            Self::Plugin => PLUGIN_PROGRAMS[0],
+            Self::Plugin | Self::Release | Self::DevRelease => PLUGIN_PROGRAMS[1],
             Self::Devtools | Self::Demonstration | Self::Everything => DEVTOOLS,
         }
     }
@@ -109,17 +121,11 @@ impl Build {
             Self::TestSimulator => 300.0,
             Self::Devtools => 750.0,
             Self::Demonstration => 1000.0,
-            Self::Everything | Self::DevImage => 1050.0,
+            Self::Everything | Self::DevImage | Self::DevRelease => 1050.0,
             Self::Plugin => 500.0,
-            Self::Image => 1000.0,
+            Self::Image | Self::Release => 1000.0,
         }
     }
-}
-
-/// Selects binaries with an explicit `--target`, so that their link flags do not apply to build scripts.
-fn with_explicit_target(programs: &'static [&'static str]) -> Vec<&'static str> {
-    let programs = programs.iter().flat_map(|name| ["--bin", *name]);
-    ["--target", TARGET].into_iter().chain(programs).collect()
 }
 
 #[cfg(test)]

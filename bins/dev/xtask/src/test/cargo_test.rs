@@ -13,11 +13,7 @@ use super::level::{Count, Selection, is_provided, needs_servers, provided, test_
 use super::{situations_folder, stacks};
 
 /// Runs the level's tests whose names contain `filter`.
-pub(crate) fn run(
-    workspace: &Workspace,
-    level: Level,
-    selection: Selection<'_>,
-) -> anyhow::Result<Count> {
+pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>) -> anyhow::Result<Count> {
     let Selection { filter, long } = selection;
     let Some(arguments) = arguments(workspace, level)? else {
         return Ok(Count::default());

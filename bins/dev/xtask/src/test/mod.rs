@@ -88,7 +88,10 @@ fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Lev
     if let LongTests::Part(_) = long {
         println!("running part {long} of the long tests; `cargo xtask test --all` runs all of them");
     }
-    let selection = Selection { filter: options.filter.as_deref(), long };
+    let selection = Selection {
+        filter: options.filter.as_deref(),
+        long,
+    };
     let mut counts = Vec::new();
     for level in levels {
         println!("\n== {} ==", title(level));

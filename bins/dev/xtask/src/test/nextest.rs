@@ -52,11 +52,7 @@ pub(crate) fn is_installed(workspace: &Workspace) -> bool {
 }
 
 /// Runs the level's tests whose names contain `filter`. Without a filter, only the selected long tests run.
-pub(crate) fn run(
-    workspace: &Workspace,
-    level: Level,
-    selection: Selection<'_>,
-) -> anyhow::Result<Count> {
+pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>) -> anyhow::Result<Count> {
     let Selection { filter, long } = selection;
     let expression = expression(level);
     let command = |expression: &str| {

@@ -21,11 +21,7 @@ const ALWAYS: [&str; 5] = [
 ];
 
 /// Returns the names of the tests to exclude from this run. With a filter, none are excluded.
-pub(super) fn excluded(
-    workspace: &Workspace,
-    level: Level,
-    selection: Selection<'_>,
-) -> anyhow::Result<Vec<String>> {
+pub(super) fn excluded(workspace: &Workspace, level: Level, selection: Selection<'_>) -> anyhow::Result<Vec<String>> {
     if level != Level::Lab || selection.filter.is_some() || selection.long == LongTests::All {
         return Ok(Vec::new());
     }

@@ -7,18 +7,22 @@ use anyhow::Context;
 use cargo_metadata::{Metadata, Package};
 use serde_json::{Value, json};
 
+use crate::artifact::VERSION;
 use crate::metadata::Graph;
-use crate::prepare::IMAGE_PROGRAMS as PROGRAMS;
 
-/// Returns the SBOM of the image's binaries.
-pub(super) fn of(metadata: &Metadata) -> anyhow::Result<String> {
+/// The artifact that an SBOM describes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Subject {
+    Image,
+    Plugin,
+}
+
+/// Returns the SBOM of an artifact that contains the binaries `names`.
+pub(crate) fn generate(metadata: &Metadata, subject: Subject, names: &[&str]) -> anyhow::Result<String> {
     let graph = Graph::new(metadata);
     let has_program = |package: &&&Package| {
-        let mut programs = package
-            .targets
-            .iter()
-            .filter(|target| target.is_bin());
-        programs.any(|target| PROGRAMS.contains(&target.name.as_str()))
+        let mut programs = package.targets.iter().filter(|target| target.is_bin());
+        programs.any(|target| names.contains(&target.name.as_str()))
     };
     let mut left: Vec<&Package> = graph.members().iter().filter(has_program).copied().collect();
     let mut shipped: BTreeMap<String, (&Package, BTreeSet<String>)> = BTreeMap::new();
@@ -36,11 +40,15 @@ pub(super) fn of(metadata: &Metadata) -> anyhow::Result<String> {
         .iter()
         .map(|(reference, (_, used))| json!({ "ref": reference, "dependsOn": used }))
         .collect();
+    let subject = match subject {
+        Subject::Image => json!({ "type": "container", "name": "bloodraven", "version": VERSION }),
+        Subject::Plugin => json!({ "type": "application", "name": "kubectl-bloodraven", "version": VERSION }),
+    };
     let bill = json!({
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",
         "version": 1,
-        "metadata": { "component": { "type": "container", "name": "bloodraven", "version": env!("CARGO_PKG_VERSION") } },
+        "metadata": { "component": subject },
         "components": components,
         "dependencies": dependencies,
     });
@@ -76,11 +84,13 @@ mod tests {
     /// The SBOM lists the crates in the binaries, each with a version, and omits test-only dependencies.
     #[test]
     fn the_bill_is_complete() {
-        let bill = super::of(&crate::metadata::load(&Workspace::find().unwrap()).unwrap()).unwrap();
+        let metadata = crate::metadata::load(&Workspace::find().unwrap()).unwrap();
+        let bill = super::generate(&metadata, super::Subject::Image, &crate::prepare::IMAGE_PROGRAMS).unwrap();
         let bill: Value = serde_json::from_str(&bill).unwrap();
         let components = bill["components"].as_array().unwrap();
         let named = |name: &str| components.iter().any(|component| component["name"] == name);
         assert!(named("tokio") && named("bloodraven-fencer") && !named("proptest"));
+        assert!(!named("bloodraven-ledger"));
         for component in components {
             assert!(
                 component["version"].as_str().is_some_and(|version| !version.is_empty()),
