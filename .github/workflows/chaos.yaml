@@ -1,10 +1,13 @@
-# The scenarios as Chaos Mesh plays them, on a cluster of kind. It has not run yet: `cargo xtask chaos` plays the same objects on
-# containers, and is what this project is tested with.
+# Runs the chaos scenarios with Chaos Mesh on a kind cluster. This workflow has not run yet: the project is tested with
+# `cargo xtask chaos`, which applies the same objects to containers.
 name: chaos
 on:
   workflow_dispatch:
   schedule:
     - cron: "17 3 * * 1"
+
+permissions:
+  contents: read
 
 jobs:
   scenarios:
@@ -13,16 +16,18 @@ jobs:
     env:
       NAMESPACE: shop
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - uses: helm/kind-action@v1
         with:
           cluster_name: chaos
-      # What `cargo xtask chaos` fetches its tools with.
-      - run: sudo apt-get update && sudo apt-get install --yes debian-archive-keyring
-      - name: Image
+      - uses: ./.github/actions/rust
+      - uses: ./.github/actions/micromamba
+      # `cargo xtask chaos` installs Debian packages with these.
+      - run: sudo apt-get update && sudo apt-get install --yes debian-archive-keyring debootstrap
+      - name: Images
         run: |
           cargo xtask images --profile dev
-          kind load docker-image bloodraven:dev --name chaos
+          kind load docker-image bloodraven:dev bloodraven:dev-tools --name chaos
       - name: Chaos Mesh
         run: |
           helm install chaos-mesh chaos-mesh --repo https://charts.chaos-mesh.org --namespace chaos-mesh --create-namespace --wait \
@@ -35,7 +40,7 @@ jobs:
             --set sidecar.image.repository=bloodraven --set sidecar.image.tag=dev --set spec.durability=SemiSync --set spec.failoverCooldown=0s \
             --set cache.enabled=true
           kubectl --namespace "$NAMESPACE" wait --for=condition=Ready mysqlfailovergroup/orders --timeout=10m
-      - name: Every scenario that is objects alone, and what clients were told
+      - name: Run the scenarios and verify the clients' writes
         run: cargo xtask chaos --driver kubernetes --namespace "$NAMESPACE" --all --report report
       - uses: actions/upload-artifact@v4
         if: always()

@@ -1,0 +1,61 @@
+# Runs .ci/run, which has all the checks for a commit. CONTRIBUTING.md describes them.
+name: ci
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  checks:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The number of commits selects the tenth of the long tests to run.
+          fetch-depth: 0
+          persist-credentials: false
+      - name: Free disk space for the build and the images
+        run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
+      - uses: ./.github/actions/rust
+      - uses: ./.github/actions/micromamba
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-nextest
+      # Only root can run the chaos suite and the cluster test.
+      - name: Run the checks
+        run: |
+          sudo git config --system --add safe.directory "$PWD"
+          sudo env "PATH=$PATH" "CARGO_HOME=$HOME/.cargo" "RUSTUP_HOME=$HOME/.rustup" .ci/run
+      - name: Make the reports readable
+        if: failure()
+        run: sudo chown --recursive "$USER" .
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: reports
+          path: |
+            target/chaos
+            target/soak
+          if-no-files-found: ignore
+
+  workflows:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/micromamba
+      - name: Lint the workflows
+        run: |
+          micromamba create --yes --prefix "$RUNNER_TEMP/lint" --channel conda-forge actionlint
+          "$RUNNER_TEMP/lint/bin/actionlint"
