@@ -12,7 +12,7 @@ concurrency:
 
 env:
   BLOODRAVEN_RELEASE_REPOSITORY: ${{ github.server_url }}/${{ github.repository }}
-  BLOODRAVEN_RELEASE_REGISTRY: ghcr.io/${{ github.repository_owner }}
+  BLOODRAVEN_RELEASE_REGISTRY: ${{ vars.RELEASE_REGISTRY }}
   BLOODRAVEN_RELEASE_TAG: ${{ github.ref_name }}
 
 jobs:
@@ -86,11 +86,12 @@ jobs:
       - run: cargo xtask release sign --out dist
       - name: Log in to the registry
         env:
-          TOKEN: ${{ github.token }}
+          REGISTRY_USER: ${{ vars.RELEASE_REGISTRY_USER || github.actor }}
+          TOKEN: ${{ secrets.RELEASE_REGISTRY_TOKEN || github.token }}
         run: |
           host=${BLOODRAVEN_RELEASE_REGISTRY%%/*}
-          docker login "$host" --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
-          helm registry login "$host" --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+          docker login "$host" --username "$REGISTRY_USER" --password-stdin <<<"$TOKEN"
+          helm registry login "$host" --username "$REGISTRY_USER" --password-stdin <<<"$TOKEN"
       - run: cargo xtask release publish --out dist
       - name: Create the release
         env:

@@ -1,18 +1,18 @@
 //! Names that several components generate or validate, defined once so that they agree.
 
-use crate::{GroupKey, SiteName};
+use crate::{GroupKey, SiteName, components};
 
 /// The component names of the controllers. Each one's executable and ServiceAccount are named `bloodraven-<name>`.
-pub const CONTROLLERS: [&str; 8] = [
-    "admission",
-    "status-writer",
-    "fencer",
-    "lag-watcher",
-    "promoter",
-    "dragonfly-promoter",
-    "topology-manager",
-    "publisher",
-];
+pub const CONTROLLERS: [&str; components::CONTROLLERS.len()] = {
+    let mut names = [""; components::CONTROLLERS.len()];
+    let mut index = 0;
+    #[expect(clippy::indexing_slicing, reason = "evaluated at compile time")]
+    while index < names.len() {
+        names[index] = components::CONTROLLERS[index].name;
+        index += 1;
+    }
+    names
+};
 
 /// The name in the certificate with which controllers authenticate to sidecars.
 pub const CONTROLLER_CERTIFICATE: &str = "controller.bloodraven";

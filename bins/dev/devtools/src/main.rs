@@ -43,6 +43,7 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
         | Verb::Sim { .. }
         | Verb::Images(_)
         | Verb::Package(_)
+        | Verb::Release(_)
         | Verb::Part
         | Verb::Test(_) => bail!("run this subcommand through `cargo xtask`"),
     }

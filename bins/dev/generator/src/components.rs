@@ -211,11 +211,11 @@ use std::fmt;
 
 /// A Bloodraven component: a controller or the sidecar. A stack identifies its sidecars by site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Program {{
+pub enum Component {{
 {variants}
 }}
 
-impl Program {{
+impl Component {{
     /// All controllers, that is, every component except the sidecar.
     pub const ALL: [Self; {count}] = [
 {controllers}
@@ -230,7 +230,7 @@ impl Program {{
     }}
 }}
 
-impl fmt::Display for Program {{
+impl fmt::Display for Component {{
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {{
         formatter.write_str(self.name())
     }}

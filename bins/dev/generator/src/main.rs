@@ -28,6 +28,7 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
         | Verb::Demo(_)
         | Verb::Images(_)
         | Verb::Package(_)
+        | Verb::Release(_)
         | Verb::Cluster(_)
         | Verb::Compose(_)
         | Verb::Chaos(_)

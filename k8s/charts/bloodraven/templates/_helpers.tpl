@@ -58,18 +58,6 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- end -}}
 {{- end -}}
 
-{{/* Each controller's dependencies other than the API server and the bus. */}}
-{{- define "bloodraven.programs" -}}
-admission: {}
-status-writer: {}
-fencer: {mysql: true, replication: true}
-lag-watcher: {mysql: true, replication: true}
-promoter: {mysql: true, replication: true}
-dragonfly-promoter: {mysql: true}
-topology-manager: {mysql: true, replication: true, sidecars: true}
-publisher: {}
-{{- end -}}
-
 {{/*
 How replicas verify their source. Takes a dict of `root` and the controller's `name`. By default replicas use
 the controllers' TLS mode and CA path; the mysql-group chart's servers have the CA at that path too. The chart

@@ -50,7 +50,7 @@ pub enum Verb {
     Test(Test),
     /// Demonstrate planned and emergency failovers on real servers under write load, and verify the writes.
     Demo(Demo),
-    /// Build the container image that holds all binaries.
+    /// Build the production image, and the tools image for the compose file and the chaos suite.
     Images(Images),
     /// Package the kubectl plugin with its shell completion, and write its Krew manifest.
     Package(Package),
@@ -234,7 +234,7 @@ pub struct Demo {
 /// The options of `cargo xtask images`.
 #[derive(Clone, Debug, Args)]
 pub struct Images {
-    /// The image's name.
+    /// The production image's name and tag. The tools image has the same, followed by `-tools`.
     #[arg(long, default_value = "bloodraven:dev")]
     pub tag: String,
     /// The build profile of the binaries.
@@ -244,7 +244,7 @@ pub struct Images {
     /// names. For machines without registry access.
     #[arg(long)]
     pub from_packages: bool,
-    /// Write the image's files to this directory instead of building an image. Used by the Dockerfile.
+    /// Write each image's files to a subdirectory of this directory instead of building. Used by the Dockerfile.
     #[arg(long, value_name = "FOLDER", conflicts_with = "from_packages")]
     pub tree: Option<PathBuf>,
 }

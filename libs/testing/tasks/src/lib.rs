@@ -1,7 +1,7 @@
 //! Code shared by `cargo xtask` and the binaries that it starts: the command line and the workspace.
 //!
 //! ```text
-//! cargo xtask ─► bloodraven-xtask: layers, test, sim, ledger, images, lab install; servers and builds side by side
+//! cargo xtask ─► bloodraven-xtask: layers, test, sim, ledger, images, release, lab install; servers and builds side by side
 //!                 ├─► bloodraven-generator: schema, crd, reference
 //!                 └─► bloodraven-devtools: lab, cluster, compose, chaos, demo, test emergency --json
 //! ```
@@ -11,7 +11,6 @@
 mod binaries;
 pub mod cli;
 mod long;
-pub mod metadata;
 pub mod pulse;
 mod workspace;
 

@@ -2,11 +2,9 @@
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use anyhow::{Context, bail};
-
-use crate::metadata::Metadata;
+use anyhow::Context;
 
 /// The checkout that this run works on.
 #[derive(Clone, Debug)]
@@ -54,25 +52,6 @@ impl Workspace {
     #[must_use]
     pub fn root(&self) -> &Path {
         &self.root
-    }
-
-    /// Runs `cargo metadata`.
-    ///
-    /// # Errors
-    /// Fails if Cargo fails or its output cannot be parsed.
-    pub fn metadata(&self) -> anyhow::Result<Metadata> {
-        // Without a platform filter, Cargo would download about a hundred crates that are never built.
-        let platform = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
-        let output = self
-            .cargo(["metadata", "--format-version", "1", "--locked"])
-            .args(["--filter-platform", &platform])
-            .stderr(Stdio::inherit())
-            .output()
-            .context("running cargo metadata")?;
-        if !output.status.success() {
-            bail!("cargo metadata failed with {}", output.status);
-        }
-        serde_json::from_slice(&output.stdout).context("reading the output of cargo metadata")
     }
 }
 

@@ -36,7 +36,7 @@ fn no_cache_erases_its_replicas() {
     assert!(compose.contains(&format!(":-{}}}", image.unwrap())), "{image:?}");
 }
 
-/// Copies a chart and follows its symbolic links.
+/// Copies a chart.
 pub(crate) fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {

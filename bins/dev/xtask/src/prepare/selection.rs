@@ -10,18 +10,7 @@ use crate::platform::Platform;
 pub(crate) const DEVTOOLS: &str = "bloodraven-devtools";
 
 /// The binaries in the production image.
-pub(crate) const IMAGE_PROGRAMS: [&str; 10] = [
-    "bloodraven-admission",
-    "bloodraven-status-writer",
-    "bloodraven-fencer",
-    "bloodraven-lag-watcher",
-    "bloodraven-promoter",
-    "bloodraven-dragonfly-promoter",
-    "bloodraven-topology-manager",
-    "bloodraven-publisher",
-    "bloodraven-sidecar",
-    "kubectl-bloodraven",
-];
+pub(crate) const IMAGE_PROGRAMS: [&str; DEMO_BINARIES.len()] = DEMO_BINARIES;
 
 /// The binaries in the tools image, which the compose file and the chaos suite run.
 pub(crate) const TOOL_PROGRAMS: [&str; 2] = ["bloodraven-ledger", "bloodraven-compose"];
