@@ -1,4 +1,5 @@
-# A group of MySQL servers that run already, and the rights of the sidecars beside them: see k8s/docs/existing-servers.md.
+# A group of existing MySQL servers, its disruption budget and its sidecars' permissions. See
+# k8s/docs/existing-servers.md.
 apiVersion: shipstream.io/v1alpha1
 kind: MysqlFailoverGroup
 metadata:
@@ -16,6 +17,18 @@ spec:
     - name: ord
       role: DisasterRecovery
       host: mysql-orders-ord.shop.svc
+---
+# Node drains may evict only one site at a time. A pod may match only one budget, so omit this if you have one.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: mysql-orders
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: mysql
+      app.kubernetes.io/instance: orders
 ---
 apiVersion: v1
 kind: ServiceAccount

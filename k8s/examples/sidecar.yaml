@@ -2,9 +2,11 @@
 #
 #   kubectl patch statefulset mysql-orders-iad --patch-file k8s/examples/sidecar.yaml
 #
-# The pod restarts with it. k8s/docs/existing-servers.md makes what it refers to, and says in which order the servers get one: the primary is never
-# restarted for it, and `super_read_only` stays out of the configuration.
+# The patch restarts nothing. k8s/docs/existing-servers.md creates the objects that it refers to, and gives the order of
+# the restarts.
 spec:
+  # `kubectl bloodraven rollout` restarts the pods, replicas first.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   template:
     metadata:
       labels:
@@ -13,6 +15,8 @@ spec:
         shipstream.io/site: iad
     spec:
       serviceAccountName: bloodraven-sidecar
+      # Up to 60 s to move the primary, and the rest for mysqld to shut down.
+      terminationGracePeriodSeconds: 120
       # Lets the sidecar detect that mysqld has exited, and kill mysqld if fencing fails.
       shareProcessNamespace: true
       # Kubernetes creates the sidecar's directory on the volume as root. The group gives the sidecar write access.
@@ -26,9 +30,10 @@ spec:
         - {key: shipstream.io/db-readonly-orders, operator: Exists, effect: NoExecute}
       initContainers:
         - name: bloodraven-sidecar
-          image: bloodraven:0.1.0
+          image: bloodraven:0.2.0
           # The sidecar starts before mysqld and stops after it, then releases the write lease so that another site can
-          # take over immediately. Before Kubernetes 1.29, put this container under `containers` and omit restartPolicy.
+          # take over immediately. Before Kubernetes 1.29, put this container under `containers`, omit restartPolicy, and
+          # give it the same preStop hook as mysqld.
           restartPolicy: Always
           command: [/usr/bin/bloodraven-sidecar]
           env:
@@ -48,7 +53,11 @@ spec:
           ports:
             - {name: sidecar, containerPort: 8443}
             - {name: metrics, containerPort: 8080}
-          # No readiness probe: a sidecar that cannot reach the API server must not remove the site from its Services.
+          # A lagging, diverged or cloning replica is not ready, so the disruption budget protects the other sites.
+          readinessProbe:
+            httpGet: {path: /available, port: 8080}
+            periodSeconds: 2
+            timeoutSeconds: 3
           livenessProbe:
             httpGet: {path: /livez, port: 8080}
             failureThreshold: 6
@@ -70,6 +79,11 @@ spec:
       containers:
         # Your MySQL container, matched by name. It shares its socket and PID file with the sidecar.
         - name: mysql
+          # Delays the shutdown until the primary has moved. This replaces any preStop command that you have.
+          lifecycle:
+            preStop:
+              exec: null
+              httpGet: {path: /prestop, port: 8080}
           volumeMounts:
             - name: mysql-run
               mountPath: /var/run/mysqld

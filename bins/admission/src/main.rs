@@ -4,8 +4,8 @@ use std::future::{Ready, ready};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use bloodraven_controllers::admission::{AdmissionInput, Holds, Requests, admit};
-use bloodraven_kubernetes::{GroupEvent, KubernetesHolds, watch_groups, watch_holds};
+use bloodraven_controllers::admission::{AdmissionInput, Holds, Requests, Triggers, admit};
+use bloodraven_kubernetes::{GroupEvent, KubernetesHolds, watch_groups, watch_holds, watch_terminating_pods};
 use bloodraven_runtime::{BusOnlyConfig, Clients, lead};
 use bloodraven_service::{BoxError, Context};
 use bloodraven_types::RunId;
@@ -50,10 +50,16 @@ fn start(context: Context<BusOnlyConfig>, clients: Clients) -> Ready<Result<(), 
         ready(input)
     });
     let hold_events = watch_holds(clients.client.clone(), clients.namespace.as_deref()).map(AdmissionInput::Hold);
+    let pods = watch_terminating_pods(clients.client.clone(), clients.namespace.as_deref());
+    let events = select(hold_events, pods.map(AdmissionInput::Terminating));
+    let triggers = Triggers::new(clients.store.clone(), clients.clock);
     // Ending the stream, instead of dropping the task, lets a send in progress finish.
-    let input = select(groups, hold_events).take_until(context.cancel.clone().cancelled_owned());
+    let input = select(groups, events).take_until(context.cancel.clone().cancelled_owned());
     context.tasks.spawn_loop("requests", async move {
-        Box::pin(admit(requests, holds, clients.clock, input, move || heartbeat.beat())).await;
+        Box::pin(admit(requests, holds, triggers, clients.clock, input, move || {
+            heartbeat.beat()
+        }))
+        .await;
         Ok::<(), BoxError>(())
     });
     ready(Ok(()))

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 
 use crate::config::SidecarConfig;
 use crate::promises::PromiseFile;
-use crate::report;
+use crate::{lifecycle, report};
 
 /// How long the lease holder keeps running after a shutdown signal. When the sidecar is an init container, the pod
 /// stops mysqld first. A probe that finds mysqld gone releases the lease, so another site can take over without waiting
@@ -91,7 +91,8 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
         promises: ctx.file.record(),
         shut_out: ctx.file.is_closed(),
     };
-    let specs = specs(store, context.clock, ctx.group.clone(), site.clone(), can_kill);
+    let on_read = lifecycle::serve(&context.health, site.clone());
+    let specs = specs(store, context.clock, ctx.group.clone(), site.clone(), can_kill, on_read);
     let actor = SidecarLoop::new(ctx, context.clock, site, left, reporter, move || credentials.end());
     let questions = unfold(questions, |mut questions| async move {
         questions.recv().await.map(|question| (question, questions))

@@ -9,6 +9,7 @@
 
 mod actor;
 mod config;
+mod lifecycle;
 mod promises;
 mod report;
 

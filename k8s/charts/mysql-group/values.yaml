@@ -64,7 +64,7 @@ mysql:
     className: ""
     # Deletes the data when the release is uninstalled.
     deleteWithRelease: false
-  # How long mysqld may take to stop.
+  # How long a pod may take to stop: up to 60 s to move the primary, and the rest for mysqld to shut down.
   terminationGracePeriodSeconds: 120
 
 # Passwords of the servers' local accounts and of the application account.

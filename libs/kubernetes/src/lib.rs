@@ -8,6 +8,7 @@
 //!         ─► KubernetesCaches       CachePublication: cache pod labels and the cache password
 //!         ─► KubernetesLeases       LeaseStore: a group's write lease
 //!         ─► KubernetesLeaders      LeaderStore: leader election; see also leader_only_client
+//!         ─► watch_terminating_pods the MySQL pods that are being deleted or evicted
 //!         ─► watch_groups           change notifications; callers read the group again before acting
 //! ```
 //!
@@ -29,6 +30,7 @@ mod rights;
 mod secrets;
 mod store;
 mod taints;
+mod terminating;
 mod tolerations;
 mod watch;
 
@@ -43,6 +45,7 @@ pub use publication::KubernetesPublication;
 pub use rights::{Right, has_rbac_permission};
 pub use store::{KubernetesStore, StoreOptions};
 pub use taints::KubernetesTaints;
+pub use terminating::watch_terminating_pods;
 pub use watch::{GroupEvent, watch_groups};
 
 /// The field manager of every write and the reporting controller of every Event, shared by all components.

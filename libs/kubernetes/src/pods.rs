@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use bloodraven_types::pods::{INSTANCE_LABEL, NAME_LABEL, SITE_LABEL};
 use bloodraven_types::{Group, GroupKey, SiteName, SiteSpec};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1;
@@ -14,12 +15,6 @@ use serde_json::json;
 use crate::failure::Failure;
 use crate::requests::{patch_params, within};
 
-/// The label of a pod's site.
-pub(crate) const SITE: &str = "shipstream.io/site";
-/// The label for a pod's application. It distinguishes MySQL pods from cache pods of the same group and site.
-pub(crate) const NAME: &str = "app.kubernetes.io/name";
-/// The label of a pod's group.
-pub(crate) const INSTANCE: &str = "app.kubernetes.io/instance";
 /// Timeout for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -198,12 +193,12 @@ impl Pods<'_> {
         if !own.is_empty() {
             return format_selector(own);
         }
-        format!("{NAME}={},{INSTANCE}={}", self.program, self.group.key.name)
+        format!("{NAME_LABEL}={},{INSTANCE_LABEL}={}", self.program, self.group.key.name)
     }
 
     /// Whether a pod matched by the site's selector belongs to that site.
     fn belongs_to_site(&self, pod: &Pod, site: &SiteSpec) -> bool {
-        !(self.own_selector)(site).is_empty() || value(pod, SITE) == Some(site.name.as_str())
+        !(self.own_selector)(site).is_empty() || value(pod, SITE_LABEL) == Some(site.name.as_str())
     }
 }
 
@@ -351,7 +346,8 @@ mod tests {
         );
         assert_eq!(pods.selector(own), "app=db,zone=west");
         assert!(
-            pods.belongs_to_site(&pod(&[(SITE, "iad")]), usual) && !pods.belongs_to_site(&pod(&[(SITE, "ord")]), usual)
+            pods.belongs_to_site(&pod(&[(SITE_LABEL, "iad")]), usual)
+                && !pods.belongs_to_site(&pod(&[(SITE_LABEL, "ord")]), usual)
         );
         assert!(pods.belongs_to_site(&pod(&[]), own), "its own selector decides");
     }

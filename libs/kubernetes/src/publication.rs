@@ -21,7 +21,7 @@ use crate::requests::post_params;
 use crate::secrets::read_secret;
 
 /// The label that Services select by.
-const ROLE: &str = "shipstream.io/role";
+pub(crate) const ROLE: &str = "shipstream.io/role";
 /// The additional label that the reader Service selects by.
 const HEALTHY: &str = "shipstream.io/healthy";
 /// The only value of the [`HEALTHY`] label.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bloodraven_types::pods::{INSTANCE_LABEL, NAME_LABEL, SITE_LABEL};
 use bloodraven_types::{Group, SiteName, SiteSpec};
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{Pod, Toleration};
@@ -9,7 +10,7 @@ use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 
 use crate::failure::Failure;
-use crate::pods::{INSTANCE, NAME, SITE, format_selector, with_request_timeout};
+use crate::pods::{format_selector, with_request_timeout};
 use crate::taints::{EFFECT, VALUE};
 
 /// A pod that the taint would evict, or keep from being scheduled.
@@ -56,7 +57,7 @@ pub(crate) async fn list_intolerant_pods(
 fn build_selector(group: &Group, site: &SiteSpec, application: &str, custom: &BTreeMap<String, String>) -> String {
     if custom.is_empty() {
         format!(
-            "{NAME}={application},{INSTANCE}={},{SITE}={}",
+            "{NAME_LABEL}={application},{INSTANCE_LABEL}={},{SITE_LABEL}={}",
             group.key.name, site.name
         )
     } else {

@@ -42,4 +42,4 @@ pub use publication::{
     CacheLabels, CachePod, CachePublication, ClientAddressError, DnsKeys, NodeTaints, PodLabels, PodRole, Publication,
     PublicationError, StaleDecision, StillStands, TaintAction, TaintChange, TaintOutcome, client_address, stands,
 };
-pub use store::{AnnotationChanges, GroupStore, HoldEvent, HoldStore, SitesUpdate, StoreError};
+pub use store::{AnnotationChanges, GroupStore, HoldEvent, HoldStore, SitesUpdate, StoreError, TerminatingPod};

@@ -83,6 +83,15 @@ pub enum HoldEvent {
     },
 }
 
+/// A pod that has been deleted and has not terminated yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TerminatingPod {
+    /// The pod's namespace.
+    pub namespace: String,
+    /// The pod's labels.
+    pub labels: BTreeMap<String, String>,
+}
+
 /// The Leases that are deployment holds.
 pub trait HoldStore: Clone + Send + Sync + 'static {
     /// Deletes the hold if it is still at the watched version, so a hold that was renewed in the meantime survives.

@@ -6,11 +6,13 @@
 //! | `/readyz` | 200 when every check passes, else 503 and the failing checks |
 //! | `/metrics` | Prometheus text |
 //! | `/configz` | the effective configuration with origins, secrets redacted |
+//!
+//! A component can add its own with [`Health::serve_hook`].
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use axum::extract::State;
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, DATE};
 use axum::response::{IntoResponse, Response};
@@ -55,6 +57,7 @@ pub(crate) fn serve(
             .route("/readyz", get(readyz))
             .route("/metrics", get(render_metrics))
             .route("/configz", get(configz))
+            .route("/{hook}", get(hook))
             .with_state(endpoints);
         // Not a tracked task: probes and metrics are served until the drain ends, and this task never delays shutdown.
         tokio::spawn(async move {
@@ -75,6 +78,13 @@ async fn livez(State(endpoints): State<Endpoints>) -> Response {
 
 async fn readyz(State(endpoints): State<Endpoints>) -> Response {
     report("ready", endpoints.health.not_ready())
+}
+
+async fn hook(State(endpoints): State<Endpoints>, Path(name): Path<String>) -> Response {
+    match endpoints.health.call_hook(&name) {
+        Some(failure) => report(&name, failure.await.into_iter().collect()),
+        None => StatusCode::NOT_FOUND.into_response(),
+    }
 }
 
 fn report(what: &str, failing: Vec<Failing>) -> Response {

@@ -7,6 +7,8 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -26,6 +28,16 @@ struct State {
     checks: BTreeMap<String, Option<String>>,
     next_heartbeat: u64,
     heartbeats: BTreeMap<u64, Beat>,
+    hooks: BTreeMap<&'static str, Hook>,
+}
+
+/// The handler of an endpoint that only one component has.
+struct Hook(Box<dyn Fn() -> BoxFuture<'static, Option<Failing>> + Send>);
+
+impl std::fmt::Debug for Hook {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Hook")
+    }
 }
 
 #[derive(Debug)]
@@ -76,6 +88,21 @@ impl Health {
             name,
             state: Arc::clone(&self.state),
         }
+    }
+
+    /// Serves `/<name>` for the kubelet: 200 if `handler` returns `None`, and otherwise 503 with the failure. The
+    /// endpoint is not authenticated, so the handler must have no side effects.
+    pub fn serve_hook<F>(&self, name: &'static str, handler: impl Fn() -> F + Send + 'static)
+    where
+        F: Future<Output = Option<Failing>> + Send + 'static,
+    {
+        let hook = Hook(Box::new(move || handler().boxed()));
+        lock(&self.state).hooks.insert(name, hook);
+    }
+
+    /// Calls the handler of `/<name>`, if there is one.
+    pub(crate) fn call_hook(&self, name: &str) -> Option<BoxFuture<'static, Option<Failing>>> {
+        lock(&self.state).hooks.get(name).map(|hook| hook.0())
     }
 
     /// Watches a loop that calls [`Heartbeat::beat`] at least once within `bound`.

@@ -12,6 +12,12 @@ pub const PLANNED_FAILOVER: &str = "bloodraven.shipstream.io/planned-failover";
 /// Requests a dry run: `<site>:id=<name>`, with the same overrides as a planned failover (X-DRY-01). The result appears
 /// in `status.plannedFailoverDryRun`, and the requester removes the annotation.
 pub const DRY_RUN: &str = "bloodraven.shipstream.io/planned-failover-dry-run";
+/// Schedules a planned failover: a [`ScheduledFailover`](crate::scheduled_failover::ScheduledFailover) as JSON. The
+/// admission controller replaces it with a request when it is due.
+pub const SCHEDULED_FAILOVER: &str = "bloodraven.shipstream.io/scheduled-failover";
+/// Set by the admission controller while the primary's pod is terminating: `<site>`. A planned failover away from that
+/// site ignores the cooldown and deployment holds, like the emergency failover that would otherwise follow.
+pub const TERMINATING_PRIMARY: &str = "bloodraven.shipstream.io/terminating-primary";
 /// Cancels a planned failover that is waiting in admission: `<runID>`. Removing the request annotation, while it is
 /// still present, has the same effect. This annotation is removed when the run ends.
 pub const CANCEL: &str = "bloodraven.shipstream.io/cancel-planned-failover";

@@ -180,7 +180,13 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
   ports:
     - {name: sidecar, containerPort: 8443}
     - {name: metrics, containerPort: 8080}
-  # No readiness probe: a sidecar that cannot reach the API server must not remove the site from its Services.
+  # A lagging, diverged or cloning replica is not ready, so the disruption budget protects the other sites. /readyz
+  # would be wrong here: it fails during an API server outage.
+  readinessProbe:
+    httpGet: {path: /available, port: 8080}
+    periodSeconds: 2
+    timeoutSeconds: 3
+    failureThreshold: 3
   livenessProbe:
     httpGet: {path: /livez, port: 8080}
     periodSeconds: 10
@@ -199,4 +205,11 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
     - {name: accounts, mountPath: /etc/mysql-accounts, readOnly: true}
     - {name: sidecar-certificate, mountPath: /etc/bloodraven/sidecar, readOnly: true}
     - {name: api-access, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+{{- end -}}
+
+{{/* Delays a container's shutdown until the primary has moved to another site. The sidecar serves the hook. */}}
+{{- define "mysql-group.preStop" -}}
+lifecycle:
+  preStop:
+    httpGet: {path: /prestop, port: 8080}
 {{- end -}}

@@ -63,7 +63,7 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   replicas: 1
-  # An upgrade must not restart all caches at once: see k8s/docs/install.md for the order.
+  # An upgrade must not restart all caches at once. `kubectl bloodraven rollout` restarts them in order.
   {{- if not $isRolling }}
   updateStrategy:
     type: OnDelete

@@ -21,7 +21,7 @@ metadata:
     shipstream.io/site: {{ $site.name | quote }}
 spec:
   replicas: 1
-  # An upgrade must not restart all sites at once: see k8s/docs/install.md for the order.
+  # An upgrade must not restart all sites at once. `kubectl bloodraven rollout` restarts them in order.
   updateStrategy:
     type: OnDelete
   serviceName: "{{ $fullname }}-{{ $site.name }}"
@@ -112,6 +112,7 @@ spec:
           ports:
             - {name: mysql, containerPort: 3306}
             - {name: admin, containerPort: 33062}
+          {{- include "mysql-group.preStop" . | nindent 10 }}
           # No liveness probe: only the sidecar may kill the server. An access-denied response also counts as ready.
           readinessProbe:
             exec:
@@ -127,6 +128,8 @@ spec:
           volumeMounts: *mysql
         {{- if not $isNative }}
         {{- include "mysql-group.sidecar" (dict "root" $ "site" $site) | nindent 8 }}
+          # An ordinary container is stopped together with mysqld, so it must wait too.
+          {{- include "mysql-group.preStop" . | nindent 10 }}
         {{- end }}
       volumes:
         - name: run

@@ -1,21 +1,23 @@
-//! Admission: turns annotations into requests, and deletes expired deployment holds.
+//! Admission: turns annotations, terminating pods and schedules into requests, and deletes expired deployment holds.
 //!
 //! A request is sent when it is first seen, and repeated until it is answered. The status writer checks it against its
 //! own uncached read, so a duplicate request is evaluated twice but starts only one run.
 
 mod holds;
+mod triggers;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-use bloodraven_ports::{Bus, Clock, GroupStore, HoldEvent, HoldStore};
+use bloodraven_ports::{Bus, Clock, GroupStore, HoldEvent, HoldStore, TerminatingPod};
 use bloodraven_types::annotation::{self, PlannedFailoverRequest};
 use bloodraven_types::fact::{Cancelled, Requested};
 use bloodraven_types::{Fact, Group, GroupKey, Phase, Revision, RunId, RunRef};
 use futures::{Stream, StreamExt};
 
 pub use holds::Holds;
+pub use triggers::Triggers;
 
 use crate::common::time::timeout;
 
@@ -30,6 +32,8 @@ pub enum AdmissionInput {
     Gone(GroupKey),
     /// A change to the deployment holds.
     Hold(HoldEvent),
+    /// All MySQL pods that are terminating.
+    Terminating(Vec<TerminatingPod>),
 }
 
 /// A request that was sent. Its id stays the same as long as the same object has the same annotation value.
@@ -51,6 +55,7 @@ pub struct Requests<B> {
 pub async fn admit<B: Bus, H: HoldStore, S: GroupStore, C: Clock>(
     mut requests: Requests<B>,
     mut holds: Holds<H, S, C>,
+    mut triggers: Triggers<S, C>,
     clock: C,
     inputs: impl Stream<Item = AdmissionInput>,
     alive: impl Fn(),
@@ -66,6 +71,7 @@ pub async fn admit<B: Bus, H: HoldStore, S: GroupStore, C: Clock>(
         }
         if now >= poll_at {
             poll_at = now + holds::POLL_INTERVAL;
+            triggers.write_due(requests.groups()).await;
             let lifted = holds.end_expired(requests.groups()).await;
             requests.resend_for(lifted).await;
         }
@@ -75,6 +81,10 @@ pub async fn admit<B: Bus, H: HoldStore, S: GroupStore, C: Clock>(
             Some(None) => break,
             Some(Some(AdmissionInput::Group(group))) => requests.update_group(*group).await,
             Some(Some(AdmissionInput::Gone(key))) => requests.remove_group(&key),
+            Some(Some(AdmissionInput::Terminating(pods))) => {
+                triggers.set_terminating(pods);
+                triggers.write_due(requests.groups()).await;
+            }
             Some(Some(AdmissionInput::Hold(event))) => {
                 let lifted = holds.apply_event(event);
                 requests.resend_for(lifted).await;

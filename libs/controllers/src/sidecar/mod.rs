@@ -13,9 +13,9 @@ use std::time::Duration;
 use bloodraven_failover::lease::PromiseRecord;
 use bloodraven_failover::lease::holder::SERVER_PROBE_INTERVAL;
 use bloodraven_failover::lease::sidecar::{Event, Notice, PersistedState, Sidecar, SiteSettings, Work};
-use bloodraven_ports::{Clock, GroupStore};
+use bloodraven_ports::{Clock, GroupStore, StoreError};
 use bloodraven_types::lease::{SidecarAnswer, SidecarRequest};
-use bloodraven_types::{GroupKey, MonotonicTime, SiteName, Timestamp};
+use bloodraven_types::{Group, GroupKey, MonotonicTime, SiteName, Timestamp};
 use futures::channel::oneshot;
 use futures::stream::{FuturesUnordered, Stream, StreamExt, unfold};
 use futures::{FutureExt, select_biased};
@@ -158,44 +158,79 @@ impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
 }
 
 /// Polls the group object and yields the site's settings whenever they change. The last settings stay in effect while
-/// the API server is unreachable.
+/// the API server is unreachable. `on_read` receives every version that is read, and `None` if the group does not exist.
 pub fn specs<S: GroupStore, C: Clock>(
     store: S,
     clock: C,
     group: GroupKey,
     site: SiteName,
     can_kill: bool,
+    on_read: impl FnMut(Option<Group>) + Send,
 ) -> impl Stream<Item = SiteSettings> + Send {
-    let error_log = ErrorLog::default();
-    let first = (store, clock, group, site, None::<SiteSettings>);
-    unfold(
-        (first, error_log),
-        move |((store, clock, group, site, last), error_log)| async move {
-            if last.is_some() {
-                clock.sleep(SPEC_POLL_INTERVAL).await;
+    let poller = SpecPoller {
+        store,
+        clock,
+        group,
+        site,
+        can_kill,
+        on_read,
+        last: None,
+        error_log: ErrorLog::default(),
+    };
+    unfold(poller, |mut poller| async move {
+        Some((poller.next_change().await, poller))
+    })
+}
+
+struct SpecPoller<S, C, F> {
+    store: S,
+    clock: C,
+    group: GroupKey,
+    site: SiteName,
+    can_kill: bool,
+    on_read: F,
+    last: Option<SiteSettings>,
+    error_log: ErrorLog,
+}
+
+impl<S: GroupStore, C: Clock, F: FnMut(Option<Group>)> SpecPoller<S, C, F> {
+    async fn next_change(&mut self) -> SiteSettings {
+        if self.last.is_some() {
+            self.clock.sleep(SPEC_POLL_INTERVAL).await;
+        }
+        loop {
+            let settings = self.read().await;
+            if let Some(settings) = settings.filter(|settings| self.last.as_ref() != Some(settings)) {
+                self.last = Some(settings.clone());
+                return settings;
             }
-            loop {
-                match store.get(&group).await {
-                    Ok(object) => match SiteSettings::of(&object, &site, can_kill) {
-                        Some(settings) => {
-                            error_log.works(SPEC_READ_FAILED);
-                            if last.as_ref() != Some(&settings) {
-                                let next = (store, clock, group, site, Some(settings.clone()));
-                                return Some((settings, (next, error_log)));
-                            }
-                        }
-                        None => error_log.failed(
-                            SPEC_READ_FAILED,
-                            format_args!("{group} has no site {site}: check sidecar.site"),
-                        ),
-                    },
-                    // For example, RBAC permissions are missing, or `sidecar.group` names no group.
-                    Err(error) => error_log.failed(SPEC_READ_FAILED, error),
+            self.clock.sleep(SPEC_POLL_INTERVAL).await;
+        }
+    }
+
+    async fn read(&mut self) -> Option<SiteSettings> {
+        let object = match self.store.get(&self.group).await {
+            Ok(object) => object,
+            // For example, RBAC permissions are missing, or `sidecar.group` names no group.
+            Err(error) => {
+                if matches!(error, StoreError::NotFound { .. }) {
+                    (self.on_read)(None);
                 }
-                clock.sleep(SPEC_POLL_INTERVAL).await;
+                self.error_log.failed(SPEC_READ_FAILED, error);
+                return None;
             }
-        },
-    )
+        };
+        let settings = SiteSettings::of(&object, &self.site, self.can_kill);
+        (self.on_read)(Some(object));
+        match settings {
+            Some(_) => self.error_log.works(SPEC_READ_FAILED),
+            None => self.error_log.failed(
+                SPEC_READ_FAILED,
+                format_args!("{} has no site {}: check sidecar.site", self.group, self.site),
+            ),
+        }
+        settings
+    }
 }
 
 #[cfg(test)]

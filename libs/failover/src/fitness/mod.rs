@@ -70,6 +70,8 @@ pub mod code {
     pub const RECEIVER_STALLED: &str = "ReceiverStalled";
     /// The replica is further behind than `spec.replication.maxDataLossSeconds`.
     pub const STALE: &str = "Stale";
+    /// The site runs an older MySQL release series than the target of a planned failover. Only findings have this code.
+    pub const OLDER_RELEASE_SERIES: &str = "OlderReleaseSeries";
 }
 
 /// The status of a site.

@@ -6,12 +6,14 @@ use bloodraven_types::enums::Check;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::preflight::Finding;
+use bloodraven_types::requirements::Version;
 use bloodraven_types::{Group, SiteName};
 
 use super::settings::{Settings, assess, options_statement};
 use super::{annotations, code, is_left_alone, merged, obstacle};
 use crate::checks::answers::{Answers, answered};
 use crate::durability;
+use crate::planned::termination::is_primary_terminating;
 
 /// The findings for a failover from `source` to `target`, given the settings that were read just now.
 pub fn findings(group: &Group, source: &SiteName, target: &SiteName, settings: &Settings) -> Vec<Finding> {
@@ -54,6 +56,7 @@ pub fn findings(group: &Group, source: &SiteName, target: &SiteName, settings: &
         found.push(Finding::blocks(Check::SemiSyncAckMissing, detail));
     }
     found.extend(lost_options(source, target, settings));
+    found.extend(older_replicas(group, source, target, settings));
     found
 }
 
@@ -106,6 +109,40 @@ fn lost_options(source: &SiteName, target: &SiteName, settings: &Settings) -> Op
             ..Finding::warns(Check::Claim, detail).at(source)
         }
     })
+}
+
+/// The sites that would replicate from a later release series, which MySQL does not support.
+///
+/// The source only gets a warning, because a rolling upgrade can upgrade it only after this failover. So does every
+/// site when the primary's pod is terminating, because a refusal would end in an emergency failover.
+fn older_replicas(group: &Group, source: &SiteName, target: &SiteName, settings: &Settings) -> Vec<Finding> {
+    let series = |site: &SiteName| {
+        let Version(major, minor, _) = Version::read(settings.get(site)?.variables.get("version")?)?;
+        Some((major, minor))
+    };
+    let finding = |site: &SiteName| {
+        let (own, newer) = series(site).zip(series(target)).filter(|(own, newer)| own < newer)?;
+        let problem = format!(
+            "it runs MySQL {}.{} and would replicate from \"{target}\", which runs {}.{}; replication from a later \
+             release series is not supported",
+            own.0, own.1, newer.0, newer.1
+        );
+        let finding = if site == source || is_primary_terminating(group) {
+            Finding::warns(
+                Check::Claim,
+                format!("{problem}, so upgrade it right after the failover"),
+            )
+        } else {
+            let pause = annotations::pause_advice(group, site);
+            Finding::blocks(Check::Claim, format!("{problem}, so upgrade it first; {pause}"))
+        };
+        Some(Finding {
+            code: Some(code::OLDER_RELEASE_SERIES.to_owned()),
+            ..finding.at(site)
+        })
+    };
+    let replicas = settings.keys().filter(|site| !annotations::is_paused(group, site));
+    replicas.filter_map(finding).collect()
 }
 
 /// The target's errant transactions. The gate would refuse such a target, but only after the source was fenced.

@@ -5,6 +5,7 @@ use bloodraven_types::record::{Admission, DragonflySettings, PlannedFailover, Se
 use bloodraven_types::{Group, Phase, Reason, Revision, RunId, Timestamp};
 
 use super::refusal::Refusal;
+use super::termination::is_primary_terminating;
 use crate::deadlines;
 use crate::deadlines::MAX_HOST_CLOCK_SKEW;
 use crate::status::history;
@@ -71,7 +72,7 @@ pub(super) fn cooldown(group: &Group, now: Timestamp) -> Result<(), Refusal> {
         }
     };
     let until = last.time.after(group.spec.failover_cooldown.get());
-    if now < until {
+    if now < until && !is_primary_terminating(group) {
         Err(Refusal::Cooldown { until })
     } else {
         Ok(())

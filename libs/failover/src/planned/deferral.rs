@@ -12,9 +12,8 @@ use bloodraven_types::{EventReason, Group, Phase, Reason, Timestamp, WaitReason,
 
 use super::refusal::Refusal;
 use super::settlement::{Settlement, settlement};
-use super::{acceptance, claimants, ending};
+use super::{acceptance, claimants, ending, termination};
 use crate::checks::waits;
-use crate::ownership::hold;
 use crate::step::{Effect, Input, Step, Verdict};
 
 /// Why a request is deferred, and until when.
@@ -26,7 +25,7 @@ pub(super) struct Deferral {
 
 impl Deferral {
     pub(super) fn of_holds(group: &Group) -> Option<Self> {
-        hold::holding(group).map(|holding| Self {
+        termination::blocking_holds(group).map(|holding| Self {
             reason: DeferReason::DeploymentHold,
             until: holding.until,
             detail: holding.detail,
@@ -87,7 +86,9 @@ pub(super) fn reminded(group: &Group, run: &PlannedFailover, now: Timestamp) -> 
 /// Whether to retry the run now. A failover in progress also triggers a retry, after which the run waits for that
 /// failover to complete (PF-ADM-10).
 pub(super) fn is_due(group: &Group, run: &PlannedFailover, now: Timestamp) -> bool {
-    run.admission.retry_time.is_none_or(|retry| now >= retry) || is_unsettled(group, run, now)
+    run.admission.retry_time.is_none_or(|retry| now >= retry)
+        || is_unsettled(group, run, now)
+        || termination::is_primary_terminating(group)
 }
 
 fn is_unsettled(group: &Group, run: &PlannedFailover, now: Timestamp) -> bool {

@@ -22,6 +22,8 @@ mod rollback;
 pub(crate) mod settlement;
 pub(crate) mod stage;
 pub mod stall;
+pub mod termination;
+pub mod triggers;
 
 use bloodraven_types::annotation;
 use bloodraven_types::command::Command;

@@ -13,9 +13,9 @@ use super::acceptance::{cooldown, cooldown_detail, new_run, settings};
 use super::deferral::{self, Deferral};
 use super::refusal::Refusal;
 use super::settlement::{Settlement, settlement};
-use super::{claimants, ending, legacy, marked};
+use super::{claimants, ending, legacy, marked, termination};
 use crate::ownership::claim::{self, Claim};
-use crate::ownership::hold::{self, Holding};
+use crate::ownership::hold::Holding;
 use crate::repair::reclone;
 use crate::status::history;
 use crate::step::{Effect, Input, Step, Verdict, Write};
@@ -144,7 +144,7 @@ pub fn validate(group: &Group, target: &SiteName, now: Timestamp) -> Result<(), 
             format!("site \"{target}\" is already the active site"),
         );
     }
-    if let Some(Holding { until, detail }) = hold::holding(group) {
+    if let Some(Holding { until, detail }) = termination::blocking_holds(group) {
         return Err(Refusal::Hold { until, detail });
     }
     let status = group.status.sites.iter().find(|site| site.name == target.as_str());
@@ -181,7 +181,7 @@ pub fn validate(group: &Group, target: &SiteName, now: Timestamp) -> Result<(), 
 /// Returns the wait caused by an update or a restore. Both restart the sites, so the status cannot be used to validate
 /// the request until they complete (PF-ADM-09). A deployment hold takes precedence.
 fn reservation_wait(group: &Group) -> Option<(WaitReason, String)> {
-    claimants::reservation(group).filter(|_| hold::holding(group).is_none())
+    claimants::reservation(group).filter(|_| termination::blocking_holds(group).is_none())
 }
 
 /// Returns a refusal that does not depend on the observed state of the sites.
@@ -363,6 +363,15 @@ fn handle_refusal(
     }
 }
 
+fn accepted_message(group: &Group, run_id: RunId, request: &PlannedFailoverRequest) -> String {
+    let cause = if termination::is_primary_terminating(group) {
+        "; the primary's pod is terminating"
+    } else {
+        ""
+    };
+    format!("planned failover {run_id} to \"{}\" accepted{cause}", request.target)
+}
+
 /// Accepts the request: the run starts waiting for the claim, and the annotation is removed.
 fn admit(group: &Group, run_id: RunId, request: &PlannedFailoverRequest, now: Timestamp) -> Verdict {
     let mut run = new_run(group, run_id, request, now);
@@ -371,7 +380,7 @@ fn admit(group: &Group, run_id: RunId, request: &PlannedFailoverRequest, now: Ti
         "admitting: requesting the claim to move the primary to \"{}\"",
         request.target
     );
-    let message = format!("planned failover {run_id} to \"{}\" accepted", request.target);
+    let message = accepted_message(group, run_id, request);
     Verdict::Write(
         Step::status(group, run)
             .event(EventReason::PlannedFailoverStarted, message)
@@ -393,7 +402,7 @@ fn admit_waiting(
     run.admission.wait_reason = Some(reason);
     run.admission.wait_detail = Some(detail);
     let message = run.message.clone();
-    let started = format!("planned failover {run_id} to \"{}\" accepted", request.target);
+    let started = accepted_message(group, run_id, request);
     Verdict::Write(
         Step::status(group, run)
             .event(EventReason::PlannedFailoverStarted, started)

@@ -1,5 +1,6 @@
 //! What is derived from a group's status: its conditions, labels, write outage and last failover.
 
+pub mod availability;
 pub mod history;
 pub mod outage;
 pub mod roles;

@@ -296,7 +296,7 @@ fn is_needed(spec: &SiteSpec, site: &SiteStatus) -> bool {
 }
 
 /// Returns the condition reason and a description if a replica is unhealthy.
-fn replica_problem(site: &SiteStatus, limit: u64) -> Option<(&'static str, &'static str)> {
+pub(super) fn replica_problem(site: &SiteStatus, limit: u64) -> Option<(&'static str, &'static str)> {
     match (site.source_convergence_state, site.source_convergence_reason) {
         (Some(ConvergenceState::Blocked), Some(ConvergenceReason::GTIDDiverged)) => {
             Some(("ReplicationError", "has errant transactions that the primary lacks"))

@@ -21,7 +21,7 @@ const CHANNELS: &str = "SHOW REPLICA STATUS; SELECT a.channel_name AS name, a.pr
 const SERVER: &str = "SHOW GLOBAL VARIABLES WHERE variable_name IN ('server_id', 'log_bin', 'log_replica_updates', 'binlog_format', \
      'binlog_error_action', 'init_connect', 'init_replica', 'replica_skip_errors', 'replica_exec_mode', 'replica_type_conversions', \
      'sql_replica_skip_counter', 'lower_case_table_names', 'event_scheduler', 'transaction_read_only', 'innodb_read_only', \
-     'innodb_force_recovery',  'rpl_semi_sync_source_enabled', \
+     'innodb_force_recovery', 'version', 'rpl_semi_sync_source_enabled', \
      'rpl_semi_sync_master_enabled', 'rpl_semi_sync_replica_enabled', 'rpl_semi_sync_slave_enabled'); \
      SELECT filter_name AS name, filter_rule AS rule FROM performance_schema.replication_applier_global_filters WHERE filter_rule <> ''; \
      SHOW GLOBAL STATUS LIKE 'Com_reset'; SELECT @@GLOBAL.gtid_purged AS purged";

@@ -11,7 +11,16 @@ pub const CONTROLLERS: [Component; 8] = [
         credentials: &[],
         permissions: &[
             WATCH_GROUPS,
-            grant(GROUPS, &["patch"], "Removes the annotations that it has handled."),
+            grant(
+                GROUPS,
+                &["patch"],
+                "Requests scheduled failovers, and failovers away from terminating pods.",
+            ),
+            grant(
+                PODS,
+                &["list", "watch"],
+                "Notices that the primary's pod is terminating.",
+            ),
             grant(
                 LEASES,
                 &["list", "watch", "delete"],

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bloodraven_controllers::admission::{AdmissionInput, Holds, Requests, admit};
+use bloodraven_controllers::admission::{AdmissionInput, Holds, Requests, Triggers, admit};
 use bloodraven_ports::{HoldStore, StoreError};
 use bloodraven_types::RunId;
 use bloodraven_types::hold::DeploymentHold;
@@ -35,5 +35,6 @@ pub(super) async fn serve(mut role: ProcessContext, inbox: Inbox) {
     let requests = Requests::new(world.bus(), ids);
     let holds = Holds::new(SimHolds(world.clone()), world.store(), world.clock());
     let heard = versions(&world, inbox).map(|group| AdmissionInput::Group(Box::new(Arc::unwrap_or_clone(group))));
-    admit(requests, holds, world.clock(), heard, || {}).await;
+    let triggers = Triggers::new(world.store(), world.clock());
+    admit(requests, holds, triggers, world.clock(), heard, || {}).await;
 }

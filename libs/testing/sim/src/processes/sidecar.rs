@@ -80,7 +80,7 @@ pub(super) async fn run_sidecar(role: ProcessContext, site: SiteName) {
         report: Arc::clone(&report),
         error_log: ErrorLog::default(),
     };
-    let specs = specs(world.store(), world.clock(), world.key(), site.clone(), true);
+    let specs = specs(world.store(), world.clock(), world.key(), site.clone(), true, drop);
     let questions = unfold(queue, |queue| async { Some((queue.next().await, queue)) });
     let clock = world.clock();
     let works = MutantWorkRunner {

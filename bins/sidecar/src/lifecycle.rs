@@ -1,0 +1,167 @@
+//! The endpoints that the kubelet calls for the MySQL pod: `/available` for readiness, and `/prestop` before it stops
+//! mysqld. Both use the group that the sidecar polls anyway, so a request causes no load on the API server.
+
+use std::sync::Arc;
+
+use bloodraven_failover::planned::termination::{HANDOVER_START_TIMEOUT, stop_delay};
+use bloodraven_failover::status::availability::Readiness;
+use bloodraven_service::{Failing, Health};
+use bloodraven_types::{Group, SiteName};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+/// The group as it was last read. `None` before the first read, and if it does not exist.
+type LatestGroup = Option<Arc<Group>>;
+
+/// Adds both endpoints. Returns the function to call after each read of the group, with `None` if it does not exist.
+pub(crate) fn serve(health: &Health, site: SiteName) -> impl FnMut(Option<Group>) + Send + use<> {
+    // Without a group the site counts as ready: an API server outage must not remove it from its Services.
+    let (problem, latest_problem) = watch::channel(None::<Failing>);
+    health.serve_hook("available", move || std::future::ready(latest_problem.borrow().clone()));
+    let (groups, latest_group) = watch::channel(None);
+    let own = site.clone();
+    health.serve_hook("prestop", move || wait_for_handover(own.clone(), latest_group.clone()));
+    let mut readiness = Readiness::default();
+    move |group| {
+        let reason = group.as_ref().and_then(|group| readiness.update(group, &site));
+        problem.send_replace(reason.map(|reason| Failing {
+            name: "replication".to_owned(),
+            reason: format!("{site} {reason}"),
+        }));
+        groups.send_replace(group.map(Arc::new));
+    }
+}
+
+/// Waits until the server may stop. Returns a failure if it is still needed when the time is up.
+async fn wait_for_handover(site: SiteName, mut groups: watch::Receiver<LatestGroup>) -> Option<Failing> {
+    let began = Instant::now();
+    // The last read may predate a promotion of this site, so only a new one counts.
+    groups.mark_unchanged();
+    let mut delay = HANDOVER_START_TIMEOUT;
+    while let Ok(Ok(())) = timeout_at(began + delay, groups.changed()).await {
+        match groups
+            .borrow_and_update()
+            .as_ref()
+            .map(|group| stop_delay(group, &site))
+        {
+            Some(longer) if !longer.is_zero() => delay = delay.max(longer),
+            Some(_) | None => return None,
+        }
+    }
+    let reason =
+        format!("{site} may still be the primary after {delay:?}; stopping it may cause an emergency failover");
+    tracing::warn!(detail = reason, "the primary was not moved before the shutdown");
+    Some(Failing {
+        name: "handover".to_owned(),
+        reason,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::time::Duration;
+
+    use bloodraven_failover::planned::termination::HANDOVER_TIMEOUT;
+    use bloodraven_types::annotation::TERMINATING_PRIMARY;
+    use bloodraven_types::enums::Durability;
+    use bloodraven_types::{ConfigDuration, GroupKey, GroupSpec, ObjectUid, ResourceVersion};
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    /// A healthy group with two candidates.
+    fn group(primary: &str, replica: &str) -> Group {
+        let site = |name: &str| json!({ "name": name, "role": "PrimaryCandidate", "host": name });
+        let status = json!({
+            "activeSite": primary,
+            "sites": [
+                { "name": primary, "state": "writable" },
+                { "name": replica, "state": "read-only", "replicating": true, "secondsBehindSource": 0 },
+            ],
+        });
+        Group {
+            key: GroupKey::new("shop", "orders"),
+            uid: ObjectUid::new("uid-1"),
+            resource_version: ResourceVersion::new("1"),
+            generation: 1,
+            annotations: BTreeMap::new(),
+            spec: GroupSpec {
+                sites: from_value(json!([site(primary), site(replica)])).unwrap(),
+                failover_cooldown: ConfigDuration::seconds(300),
+                poll_interval: ConfigDuration::seconds(2),
+                failure_threshold: 3,
+                recovery_threshold: 2,
+                planned_failover: Default::default(),
+                dragonfly: None,
+                dns: None,
+                sidecar: Default::default(),
+                write_lease: Default::default(),
+                split_brain_policy: Default::default(),
+                replication: Default::default(),
+                durability: Durability::Async,
+                semi_sync: Default::default(),
+                clone_timeout: ConfigDuration::seconds(3600),
+                connection_drain_timeout: ConfigDuration::seconds(30),
+            },
+            status: from_value(status).unwrap(),
+            holds: Vec::new(),
+            problems: Vec::new(),
+        }
+    }
+
+    fn terminating() -> Group {
+        let mut group = group("iad", "pdx");
+        let annotations = &mut group.annotations;
+        annotations.insert(TERMINATING_PRIMARY.to_owned(), "iad".to_owned());
+        group
+    }
+
+    /// Runs the hook of `iad`, whose last read shows it as a replica, and delivers one of `reads` each second. Returns
+    /// how long the hook took and whether it succeeded.
+    async fn run_hook(reads: Vec<Option<Group>>) -> (Duration, bool) {
+        let (sender, groups) = watch::channel(None);
+        sender.send_replace(Some(Arc::new(group("pdx", "iad"))));
+        let began = Instant::now();
+        let hook = async {
+            let failure = wait_for_handover(SiteName::new("iad"), groups).await;
+            (began.elapsed(), failure.is_none())
+        };
+        let poll = async {
+            for read in reads {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                sender.send_replace(read.map(Arc::new));
+            }
+        };
+        tokio::join!(hook, poll).0
+    }
+
+    /// The hook returns on the first new read that shows a replica or no group.
+    #[tokio::test(start_paused = true)]
+    async fn a_replica_stops_after_one_new_read() {
+        for read in [Some(group("pdx", "iad")), None] {
+            assert_eq!(run_hook(vec![read]).await, (Duration::from_secs(1), true));
+        }
+    }
+
+    /// The hook outlasts the start timeout during a handover, and returns as soon as the primary has moved.
+    #[tokio::test(start_paused = true)]
+    async fn the_primary_stops_after_the_handover() {
+        let mut reads = vec![Some(terminating()); 29];
+        reads.push(Some(group("pdx", "iad")));
+        assert_eq!(run_hook(reads).await, (Duration::from_secs(30), true));
+    }
+
+    /// The hook fails after the start timeout if the group cannot be read or no handover begins, and otherwise after
+    /// the handover timeout, which later reads do not extend.
+    #[tokio::test(start_paused = true)]
+    async fn the_hook_gives_up() {
+        for (reads, timeout) in [
+            (Vec::new(), HANDOVER_START_TIMEOUT),
+            (vec![Some(group("iad", "pdx")); 10], HANDOVER_START_TIMEOUT),
+            (vec![Some(terminating()); 10], HANDOVER_TIMEOUT),
+        ] {
+            assert_eq!(run_hook(reads).await, (timeout, false));
+        }
+    }
+}

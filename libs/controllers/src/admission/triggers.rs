@@ -1,0 +1,194 @@
+//! Requests a planned failover when the primary's pod is terminating, or when a scheduled failover is due.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bloodraven_failover::planned::triggers;
+use bloodraven_ports::{Clock, GroupStore, StoreError, TerminatingPod};
+use bloodraven_types::pods::is_mysql_pod;
+use bloodraven_types::{EventReason, Group, GroupKey, SiteName, SiteSpec};
+
+/// The minimum time between two requests or failed writes for one group, so that a refused request is not repeated
+/// in a tight loop.
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Writes the annotations that [`triggers`] asks for.
+pub struct Triggers<S, C> {
+    store: S,
+    clock: C,
+    /// `None` until the pods have been listed, so that a restarted controller does not end a handover.
+    terminating: Option<Vec<TerminatingPod>>,
+    /// The monotonic time before which nothing is written to a group.
+    not_before: BTreeMap<GroupKey, Duration>,
+}
+
+impl<S: GroupStore, C: Clock> Triggers<S, C> {
+    /// Creates the triggers, without any knowledge of pods.
+    pub const fn new(store: S, clock: C) -> Self {
+        Self {
+            store,
+            clock,
+            terminating: None,
+            not_before: BTreeMap::new(),
+        }
+    }
+
+    /// Replaces the list of terminating pods.
+    pub(super) fn set_terminating(&mut self, pods: Vec<TerminatingPod>) {
+        self.terminating = Some(pods);
+    }
+
+    /// Makes the writes that are due.
+    pub(super) async fn write_due(&mut self, groups: &BTreeMap<GroupKey, Group>) {
+        let now = self.clock.monotonic();
+        self.not_before.retain(|_, time| *time > now);
+        for group in groups.values() {
+            if !self.not_before.contains_key(&group.key) {
+                self.write_if_due(group).await;
+            }
+        }
+    }
+
+    async fn write_if_due(&mut self, group: &Group) {
+        let terminating = self.terminating_sites(group);
+        let handover = terminating.and_then(|sites| triggers::for_termination(group, &sites));
+        let (trigger, cause) = match (handover, triggers::for_schedule(group, self.clock.now())) {
+            (Some(trigger), _) => (trigger, "the primary's pod is terminating"),
+            // A hold would defer the request without a time limit, so the schedule waits instead.
+            (None, Some(trigger)) if trigger.request().is_some() && self.may_be_held(group).await => {
+                return self.back_off(group);
+            }
+            (None, Some(trigger)) => (trigger, "the scheduled time has come"),
+            (None, None) => return,
+        };
+        // The write is conditional, so a decision on an outdated version of the group has no effect.
+        match self.store.write_annotations(group, &trigger.changes).await {
+            Ok(_) => {
+                if let Some(message) = &trigger.rejection {
+                    tracing::warn!(group = %group.key, detail = message, "dropped a scheduled failover");
+                    self.store
+                        .emit(group, EventReason::PlannedFailoverRejected, message)
+                        .await;
+                }
+                let Some(request) = trigger.request() else { return };
+                tracing::info!(group = %group.key, request, cause, "requested a planned failover");
+            }
+            Err(StoreError::Conflict { .. }) => return,
+            Err(error) => tracing::warn!(group = %group.key, %error, cause, "cannot annotate the group; retrying"),
+        }
+        self.back_off(group);
+    }
+
+    async fn may_be_held(&self, group: &Group) -> bool {
+        !self
+            .store
+            .deployment_holds(group)
+            .await
+            .is_ok_and(|holds| holds.is_empty())
+    }
+
+    fn back_off(&mut self, group: &Group) {
+        let not_before = self.clock.monotonic() + RETRY_INTERVAL;
+        self.not_before.insert(group.key.clone(), not_before);
+    }
+
+    fn terminating_sites(&self, group: &Group) -> Option<BTreeSet<SiteName>> {
+        let pods = self.terminating.as_ref()?;
+        let is_terminating = |site: &&SiteSpec| {
+            let mut pods = pods.iter().filter(|pod| pod.namespace == group.key.namespace);
+            pods.any(|pod| is_mysql_pod(group, site, &pod.labels))
+        };
+        let sites = group.spec.sites.iter().filter(is_terminating);
+        Some(sites.map(|site| site.name.clone()).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bloodraven_sim::Setting;
+    use bloodraven_types::annotation::{PLANNED_FAILOVER, TERMINATING_PRIMARY};
+    use bloodraven_types::pods::{INSTANCE_LABEL, NAME_LABEL, SITE_LABEL};
+
+    use super::*;
+
+    fn watched(group: Group) -> BTreeMap<GroupKey, Group> {
+        BTreeMap::from([(group.key.clone(), group)])
+    }
+
+    fn change(key: &str, value: Option<&str>) -> BTreeMap<String, Option<String>> {
+        BTreeMap::from([(key.to_owned(), value.map(str::to_owned))])
+    }
+
+    fn primary_pod(group: &Group) -> TerminatingPod {
+        let labels = [
+            (NAME_LABEL, "mysql"),
+            (INSTANCE_LABEL, group.key.name.as_str()),
+            (SITE_LABEL, group.status.active_site.as_ref().unwrap().as_str()),
+        ];
+        TerminatingPod {
+            namespace: group.key.namespace.clone(),
+            labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        }
+    }
+
+    /// A decision on an outdated group writes nothing, and does not delay the decision on the current one.
+    #[test]
+    fn a_stale_group_is_not_written() {
+        let world = Setting::new(1).build();
+        let (store, stale) = (world.store(), world.group());
+        let mut triggers = Triggers::new(world.store(), world.clock());
+        triggers.set_terminating(vec![primary_pod(&stale)]);
+        let scenario = async {
+            let unrelated = change("example.com/note", Some("changed"));
+            let current = store.write_annotations(&stale, &unrelated).await.unwrap();
+            triggers.write_due(&watched(stale.clone())).await;
+            assert_eq!(world.group().annotations, current.annotations);
+            triggers.write_due(&watched(world.group())).await;
+            assert!(world.group().annotation(PLANNED_FAILOVER).is_some());
+        };
+        world.run(Box::pin(scenario)).unwrap();
+    }
+
+    /// A refused request is repeated only after the retry interval.
+    #[test]
+    fn a_refused_request_is_repeated_after_the_interval() {
+        let world = Setting::new(1).build();
+        let store = world.store();
+        let mut triggers = Triggers::new(world.store(), world.clock());
+        triggers.set_terminating(vec![primary_pod(&world.group())]);
+        let scenario = async {
+            triggers.write_due(&watched(world.group())).await;
+            assert!(world.group().annotation(PLANNED_FAILOVER).is_some());
+            let refusal = change(PLANNED_FAILOVER, None);
+            store.write_annotations(&world.group(), &refusal).await.unwrap();
+            for is_repeated in [false, true] {
+                world.time.sleep(RETRY_INTERVAL / 2).await;
+                triggers.write_due(&watched(world.group())).await;
+                assert_eq!(world.group().annotation(PLANNED_FAILOVER).is_some(), is_repeated);
+            }
+        };
+        world.run(Box::pin(scenario)).unwrap();
+    }
+
+    /// A restarted controller keeps the annotation until it has listed the pods, and ignores other namespaces.
+    #[test]
+    fn the_annotation_is_kept_until_the_pods_are_listed() {
+        let world = Setting::new(1).build();
+        let (store, group) = (world.store(), world.group());
+        let primary = group.status.active_site.as_ref().map(SiteName::as_str);
+        let mut triggers = Triggers::new(world.store(), world.clock());
+        let scenario = async {
+            let marking = change(TERMINATING_PRIMARY, primary);
+            store.write_annotations(&group, &marking).await.unwrap();
+            triggers.write_due(&watched(world.group())).await;
+            assert_eq!(world.group().annotation(TERMINATING_PRIMARY), primary);
+            triggers.set_terminating(vec![TerminatingPod {
+                namespace: "elsewhere".to_owned(),
+                ..primary_pod(&group)
+            }]);
+            triggers.write_due(&watched(world.group())).await;
+            assert_eq!(world.group().annotations, group.annotations);
+        };
+        world.run(Box::pin(scenario)).unwrap();
+    }
+}

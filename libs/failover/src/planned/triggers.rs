@@ -1,0 +1,140 @@
+//! Decides when the admission controller requests a planned failover itself: the primary's pod is terminating, or a
+//! scheduled failover is due. Both write the same annotation as an administrator, so every other rule applies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bloodraven_types::annotation::{
+    CANCEL, PLANNED_FAILOVER, PlannedFailoverRequest, SCHEDULED_FAILOVER, TERMINATING_PRIMARY,
+};
+use bloodraven_types::scheduled_failover::ScheduledFailover;
+use bloodraven_types::{ConfigDuration, Group, Outcome, Phase, RunId, SiteName, SiteRole, Timestamp};
+
+use super::{Refusal, validate};
+
+use crate::ownership::claim::{self, Claim};
+use crate::status::{availability, roles};
+
+/// How late a scheduled failover may be requested. Later, the maintenance window has probably closed.
+pub const MAX_SCHEDULE_DELAY: Duration = Duration::from_secs(10 * 60);
+
+/// The longest catch-up after the fence of a terminating primary. The run must be able to roll back before the preStop
+/// hook gives up.
+const HANDOVER_MAX_LAG_WAIT: ConfigDuration = ConfigDuration::seconds(20);
+
+/// One conditional write of a group's annotations.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Trigger {
+    /// The new values. `None` removes an annotation.
+    pub changes: BTreeMap<String, Option<String>>,
+    /// Why a schedule was dropped, for an Event.
+    pub rejection: Option<String>,
+}
+
+impl Trigger {
+    /// The request that this write makes, if any.
+    pub fn request(&self) -> Option<&str> {
+        self.changes.get(PLANNED_FAILOVER)?.as_deref()
+    }
+
+    fn with(mut self, key: &str, value: Option<String>) -> Self {
+        self.changes.insert(key.to_owned(), value);
+        self
+    }
+}
+
+/// Returns the write that is due, given the sites whose MySQL pods are terminating.
+pub fn for_termination(group: &Group, terminating: &BTreeSet<SiteName>) -> Option<Trigger> {
+    // A write now would conflict with the run's own writes, and prolong its write outage.
+    if matches!(claim::holder(group), Claim::Planned { .. }) {
+        return None;
+    }
+    // If every candidate is terminating, the whole group is being stopped.
+    let mut sites = group.spec.sites.iter();
+    let has_successor = sites.any(|site| site.role == SiteRole::PrimaryCandidate && !terminating.contains(&site.name));
+    let source = roles::published_primary(group).filter(|primary| has_successor && terminating.contains(primary));
+    let mut trigger = Trigger::default();
+    if group.annotation(TERMINATING_PRIMARY) != source.map(SiteName::as_str) {
+        trigger = trigger.with(TERMINATING_PRIMARY, source.map(SiteName::to_string));
+    }
+    if source.is_some()
+        && can_request(group)
+        && let Some(target) = handover_target(group, terminating)
+    {
+        // The shutdown would kill the blocking sessions anyway.
+        let request = PlannedFailoverRequest {
+            target: target.clone(),
+            max_lag_wait: Some(group.spec.planned_failover.max_lag_wait.min(HANDOVER_MAX_LAG_WAIT)),
+            expect: source.cloned(),
+            end_blockers: true,
+        };
+        trigger = trigger.with(PLANNED_FAILOVER, Some(request.to_string()));
+    }
+    if let Some(run_id) = source.and_then(|_| obstructing_run(group, terminating)) {
+        trigger = trigger.with(CANCEL, Some(run_id.to_string()));
+    }
+    (!trigger.changes.is_empty()).then_some(trigger)
+}
+
+/// A run that could wait in admission for longer than the primary keeps running, and has not been canceled yet.
+fn obstructing_run(group: &Group, terminating: &BTreeSet<SiteName>) -> Option<RunId> {
+    let run = claim::live_run(group).filter(|run| run.phase == Phase::Admitting)?;
+    let waits_in_vain = run.admission.wait_reason.is_some() && !run.settings.end_blockers;
+    let is_canceled = group.annotation(CANCEL) == Some(run.run_id.to_string().as_str());
+    ((waits_in_vain || terminating.contains(&run.target_site)) && !is_canceled).then_some(run.run_id)
+}
+
+/// The best candidate that keeps running. The target of a run that just failed comes last, so that a retry tries
+/// another site.
+fn handover_target<'a>(group: &'a Group, terminating: &BTreeSet<SiteName>) -> Option<&'a SiteName> {
+    let failed = group.run().filter(|run| {
+        let result = run.result.as_ref();
+        result.is_some_and(|result| result.outcome != Outcome::Succeeded)
+    });
+    let candidates = availability::ranked_candidates(group).into_iter();
+    candidates
+        .filter(|site| !terminating.contains(site))
+        .min_by_key(|site| failed.is_some_and(|run| run.target_site == **site))
+}
+
+/// Returns the write that the group's schedule needs at `now`. Removing the schedule and adding the request is one
+/// write, so a schedule takes effect at most once.
+pub fn for_schedule(group: &Group, now: Timestamp) -> Option<Trigger> {
+    let removal = || Trigger::default().with(SCHEDULED_FAILOVER, None);
+    let reject = |message| {
+        Some(Trigger {
+            rejection: Some(message),
+            ..removal()
+        })
+    };
+    let schedule = match ScheduledFailover::parse(group.annotation(SCHEDULED_FAILOVER)?) {
+        Ok(schedule) if now < schedule.time => return None,
+        Ok(schedule) => schedule,
+        Err(error) => return reject(format!("scheduled failover refused: {error}")),
+    };
+    if now.since(schedule.time) > MAX_SCHEDULE_DELAY {
+        return reject(format!(
+            "the failover scheduled {schedule} was dropped: it could not be requested within {} minutes, because of \
+             a cooldown, a hold, another failover, the lack of a candidate or an outage of the admission controller",
+            MAX_SCHEDULE_DELAY.as_secs() / 60
+        ));
+    }
+    let best = || availability::ranked_candidates(group).first().copied();
+    let target = schedule.site.as_ref().or_else(best).filter(|_| can_request(group))?;
+    // A deferred request would have no time limit, and a refused one would be lost.
+    if matches!(validate(group, target, now), Err(Refusal::Cooldown { .. })) {
+        return None;
+    }
+    let request = schedule.to_request(target.clone());
+    Some(removal().with(PLANNED_FAILOVER, Some(request.to_string())))
+}
+
+/// Whether the primary is settled, and a new request would neither overwrite another one nor be ignored.
+fn can_request(group: &Group) -> bool {
+    let primary = roles::published_primary(group);
+    primary.is_some()
+        && primary == group.status.active_site.as_ref()
+        && group.annotation(PLANNED_FAILOVER).is_none()
+        && claim::live_run(group).is_none()
+        && !matches!(claim::holder(group), Claim::Held { .. })
+}

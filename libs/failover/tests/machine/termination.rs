@@ -1,0 +1,144 @@
+//! Moving the primary away from a terminating pod.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bloodraven_failover::planned::termination::{HANDOVER_START_TIMEOUT, HANDOVER_TIMEOUT, stop_delay};
+use bloodraven_failover::planned::triggers::{Trigger, for_termination};
+use bloodraven_failover::planned::{Refusal, validate};
+use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest, TERMINATING_PRIMARY};
+use bloodraven_types::{Phase, SiteName, SiteRole, SiteState};
+
+use crate::kit::{AMS, FRA, IAD, PDX, World, at, groups, site};
+
+fn trigger(world: &World, terminating: &[&str]) -> Option<Trigger> {
+    for_termination(&world.group, &terminating.iter().copied().map(site).collect())
+}
+
+fn target(world: &World, terminating: &[&str]) -> Option<SiteName> {
+    let trigger = trigger(world, terminating)?;
+    Some(PlannedFailoverRequest::parse(trigger.request()?).unwrap().target)
+}
+
+/// The changes of a write that only sets or removes the annotation.
+fn marking(value: Option<&str>) -> BTreeMap<String, Option<String>> {
+    BTreeMap::from([(TERMINATING_PRIMARY.to_owned(), value.map(str::to_owned))])
+}
+
+/// The primary waits briefly until its termination is noticed, and longer only if a candidate can take over.
+#[test]
+fn the_primary_waits_longer_once_a_handover_can_begin() {
+    let mut world = World::orders();
+    assert_eq!(stop_delay(&world.group, &site(IAD)), HANDOVER_START_TIMEOUT);
+    world.set(TERMINATING_PRIMARY, IAD);
+    assert_eq!(stop_delay(&world.group, &site(IAD)), HANDOVER_TIMEOUT);
+    groups::status_of(&mut world.group, PDX).state = SiteState::Unreachable;
+    assert_eq!(stop_delay(&world.group, &site(IAD)), HANDOVER_START_TIMEOUT);
+}
+
+/// Replicas, a former primary and a primary without another candidate stop immediately.
+#[test]
+fn a_server_with_nothing_to_hand_over_does_not_wait() {
+    let mut world = World::orders();
+    for name in [PDX, FRA, AMS] {
+        assert_eq!(stop_delay(&world.group, &site(name)), Duration::ZERO, "{name}");
+    }
+    groups::spec_of(&mut world.group, PDX).role = SiteRole::DisasterRecovery;
+    assert_eq!(stop_delay(&world.group, &site(IAD)), Duration::ZERO);
+    let moved = World::at_phase(Phase::Succeeded);
+    assert_eq!(stop_delay(&moved.group, &site(IAD)), Duration::ZERO);
+}
+
+/// While a run holds the claim, every server keeps running and no annotation is written.
+#[test]
+fn a_claimed_run_is_not_disturbed() {
+    for phase in [Phase::Fencing, Phase::Draining, Phase::Promoting, Phase::RollingBack] {
+        let mut world = World::at_phase(phase);
+        world.set(TERMINATING_PRIMARY, IAD);
+        assert_eq!(trigger(&world, &[IAD]), None, "{phase}");
+        for name in [IAD, PDX, FRA] {
+            assert_eq!(stop_delay(&world.group, &site(name)), HANDOVER_TIMEOUT, "{phase}");
+        }
+    }
+}
+
+/// One write marks the primary and requests a failover that applies only while it is the primary.
+#[test]
+fn only_a_terminating_primary_causes_a_request() {
+    let world = World::orders();
+    assert_eq!(trigger(&world, &[]), None);
+    assert_eq!(trigger(&world, &[PDX, AMS]), None);
+    let write = trigger(&world, &[IAD]).unwrap();
+    assert_eq!(write.changes[TERMINATING_PRIMARY].as_deref(), Some(IAD));
+    let request = PlannedFailoverRequest::parse(write.request().unwrap()).unwrap();
+    assert_eq!((request.target, request.expect), (site(PDX), Some(site(IAD))));
+    assert!(request.end_blockers);
+}
+
+/// A terminating candidate is never the target, and the target of a failed run is retried only if it is the last one.
+#[test]
+fn the_target_keeps_running_and_has_not_just_failed() {
+    let (mut idle, mut failed) = (World::orders(), World::at_phase(Phase::Failed));
+    assert_eq!(target(&idle, &[IAD, PDX]), None);
+    assert_eq!(target(&failed, &[IAD]), Some(site(PDX)));
+    for world in [&mut idle, &mut failed] {
+        groups::spec_of(&mut world.group, FRA).role = SiteRole::PrimaryCandidate;
+    }
+    assert_eq!(target(&idle, &[IAD]), Some(site(PDX)));
+    assert_eq!(target(&idle, &[IAD, PDX]), Some(site(FRA)));
+    assert_eq!(target(&failed, &[IAD]), Some(site(FRA)));
+}
+
+/// An administrator's pending request is not overwritten, and the annotation is written only once.
+#[test]
+fn a_pending_request_is_kept() {
+    let mut world = World::orders();
+    world.set(PLANNED_FAILOVER, PDX);
+    assert_eq!(trigger(&world, &[IAD]).unwrap().changes, marking(Some(IAD)));
+    world.set(TERMINATING_PRIMARY, IAD);
+    assert_eq!(trigger(&world, &[IAD]), None);
+}
+
+/// The annotation is removed when the pod is gone, and when the primary has moved.
+#[test]
+fn the_annotation_is_removed_afterwards() {
+    for (mut world, terminating) in [
+        (World::orders(), vec![]),
+        (World::at_phase(Phase::Succeeded), vec![IAD]),
+    ] {
+        world.set(TERMINATING_PRIMARY, IAD);
+        assert_eq!(trigger(&world, &terminating).unwrap().changes, marking(None));
+    }
+}
+
+/// The cooldown and deployment holds are ignored only while the annotation names the active site.
+#[test]
+fn only_the_active_site_bypasses_the_cooldown_and_holds() {
+    let (mut cooling, mut held) = (World::orders(), World::orders());
+    groups::failed_over(&mut cooling.group, IAD, -10);
+    held.group.holds = vec![groups::deployment("web", 60)];
+    let check = |world: &mut World, named: &str| {
+        world.set(TERMINATING_PRIMARY, named);
+        validate(&world.group, &site(PDX), at(0))
+    };
+    assert_eq!(check(&mut cooling, PDX), Err(Refusal::Cooldown { until: at(290) }));
+    assert!(matches!(check(&mut held, PDX), Err(Refusal::Hold { .. })));
+    assert_eq!(check(&mut cooling, IAD), Ok(()));
+    assert_eq!(check(&mut held, IAD), Ok(()));
+}
+
+/// A run that the cooldown or a deployment has deferred resumes before its retry time.
+#[test]
+fn a_deferred_run_resumes() {
+    let mut held = World::orders();
+    held.group.holds = vec![groups::deployment("web", 60)];
+    held.annotate(PDX);
+    for mut world in [held, World::at_phase(Phase::Deferred)] {
+        world.tick_after(1);
+        assert_eq!(world.phase(), Phase::Deferred);
+        world.set(TERMINATING_PRIMARY, IAD);
+        world.tick();
+        assert_eq!(world.phase(), Phase::Admitting);
+        assert!(world.run().admission.validation_time.is_some());
+    }
+}
