@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::names;
-use bloodraven_types::time::ConfigDuration;
+use bloodraven_types::time::{ConfigDuration, Timestamp};
 use clap::{ArgGroup, Args, Parser, Subcommand, ValueEnum};
 
 use crate::servers::args::{Doctor, Prepare};
@@ -45,7 +45,14 @@ pub(crate) enum Verb {
     /// left fenced, 4 promoted but unconfirmed, 5 manual recovery required, 6 deferred or still running at the timeout
     /// or at Ctrl-C, 64 usage error, 69 API server unreachable or request refused.
     Promote(Promote),
-    /// Cancel a planned failover that has not started.
+    /// Restart the group's outdated MySQL and cache pods one at a time, and fail over before restarting the primary.
+    ///
+    /// A pod is outdated if its StatefulSet has changed since it started. Each replica must catch up before the next
+    /// one restarts. If the command is interrupted, run it again. Exit codes: 0 all pods are up to date, 1 refused or
+    /// timed out, 2 to 6 the failover did not succeed (as for promote), 64 usage error, 69 API server unreachable or
+    /// request refused.
+    Rollout(Rollout),
+    /// Cancel a planned failover that is scheduled or has not started.
     ///
     /// Exit codes: 0 canceled, 1 nothing to cancel, 64 usage error, 69 API server unreachable or request refused.
     Cancel(Cancel),
@@ -149,8 +156,11 @@ pub(crate) enum Output {
 pub(crate) struct Promote {
     /// Name of the group.
     pub(crate) group: String,
-    /// Site to promote.
-    pub(crate) site: String,
+    /// Site to promote. Default: the best candidate, by health, spec.splitBrainPolicy.sitePriorities and lag.
+    pub(crate) site: Option<String>,
+    /// Schedule the failover for an RFC 3339 time, such as 2026-04-20T03:00:00+02:00. Replaces an earlier schedule.
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["wait", "dry_run"])]
+    pub(crate) at: Option<Timestamp>,
     /// Maximum time for the target to catch up with the source, 1s to 1h. Default: the group's setting.
     #[arg(long, value_name = "DURATION")]
     pub(crate) max_lag_wait: Option<String>,
@@ -172,6 +182,19 @@ pub(crate) struct Promote {
     #[arg(long)]
     pub(crate) wait: bool,
     /// Maximum time to wait.
+    #[arg(long, value_parser = duration, default_value = "10m")]
+    pub(crate) timeout: Duration,
+}
+
+/// `rollout`.
+#[derive(Debug, Args)]
+pub(crate) struct Rollout {
+    /// Name of the group.
+    pub(crate) group: String,
+    /// List the outdated pods and the next step, and change nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Maximum time for one step, such as a restart and the catch-up that follows it.
     #[arg(long, value_parser = duration, default_value = "10m")]
     pub(crate) timeout: Duration,
 }

@@ -1,7 +1,7 @@
 //! `cancel`: cancels a planned failover that has not started.
 
 use anyhow::{Context as _, bail};
-use bloodraven_types::annotation::{CANCEL, PLANNED_FAILOVER};
+use bloodraven_types::annotation::{CANCEL, PLANNED_FAILOVER, SCHEDULED_FAILOVER};
 use bloodraven_types::{Group, Phase, RunId};
 
 use crate::api::{Server, Written};
@@ -18,6 +18,8 @@ pub(crate) enum Withdrawal<'a> {
     Request(&'a str),
     /// Cancel by run ID, because the annotation was removed when the request was accepted.
     Run(RunId),
+    /// Remove the schedule, because nothing has been requested yet.
+    Schedule,
 }
 
 /// Runs `cancel` and returns the exit code.
@@ -28,6 +30,10 @@ pub(crate) async fn run(server: &Server, options: &Cancel) -> anyhow::Result<u8>
             Ok(Withdrawal::Request(value)) => {
                 let written = server.annotate(&group, PLANNED_FAILOVER, None).await?;
                 (format!("{value:?}"), written)
+            }
+            Ok(Withdrawal::Schedule) => {
+                let written = server.annotate(&group, SCHEDULED_FAILOVER, None).await?;
+                ("the scheduled failover".to_owned(), written)
             }
             Ok(Withdrawal::Run(run_id)) => {
                 let run_id = run_id.to_string();
@@ -67,5 +73,6 @@ pub(crate) fn withdrawable(group: &Group) -> anyhow::Result<Withdrawal<'_>> {
         None => {}
     }
     let asked = group.annotation(PLANNED_FAILOVER).map(Withdrawal::Request);
+    let asked = asked.or_else(|| group.annotation(SCHEDULED_FAILOVER).map(|_| Withdrawal::Schedule));
     asked.with_context(|| format!("no planned failover is pending for {}", group.key))
 }

@@ -8,7 +8,7 @@
 //! ordered update and an in-place restore check for deployment holds before and after the write, so if a claim and a
 //! hold race, at least one sees the other.
 
-use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant};
+use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant, Taken};
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{ConfigDuration, Group, SiteName};
 
@@ -31,36 +31,48 @@ pub(crate) async fn claim(server: &Server, options: &Claim) -> anyhow::Result<u8
     if let Some(problem) = usage_error(&claimant) {
         return Ok(refuse(exit::USAGE, &problem));
     }
+    match acquire(server, &options.group, options.kind, &claimant).await? {
+        Ok((group, taken)) => {
+            let claim = taken.status.claim.unwrap_or_default();
+            println!("{}", claim_message(&group, &claim, taken.renewed, options));
+            Ok(exit::SUCCESS)
+        }
+        Err(problem @ ClaimRefusal::UnknownSite { .. }) => Ok(refuse(exit::USAGE, &problem.to_string())),
+        Err(problem) => Ok(refuse(exit::NOT_STARTED, &format!("not claimed: {problem}"))),
+    }
+}
+
+/// Acquires or renews the claim. Returns the group as it was before the write, or the reason for the refusal.
+pub(crate) async fn acquire(
+    server: &Server,
+    name: &str,
+    kind: Kind,
+    claimant: &Claimant,
+) -> anyhow::Result<Result<(Group, Taken), ClaimRefusal>> {
     for _ in 0..ATTEMPTS {
-        let mut group = server.group(&options.group).await?;
+        let mut group = server.group(name).await?;
         group.holds = server.standing_holds(&group).await?;
-        let taken = match claimant::take(&group, &claimant, clock::now()) {
+        let taken = match claimant::take(&group, claimant, clock::now()) {
             Ok(taken) => taken,
-            Err(problem @ ClaimRefusal::UnknownSite { .. }) => return Ok(refuse(exit::USAGE, &problem.to_string())),
-            Err(problem) => return Ok(refuse(exit::NOT_STARTED, &format!("not claimed: {problem}"))),
+            Err(refusal) => return Ok(Err(refusal)),
         };
         let claim = taken.status.claim.clone().unwrap_or_default();
         if server.write_claim(&group, &claim).await? == Written::Changed {
             continue;
         }
         if claimant.kind.honours_holds() && !taken.renewed {
-            let holds = server.standing_holds(&group).await?;
-            if let Some(holding) = bloodraven_failover::ownership::hold::holding(&Group { holds, ..group.clone() }) {
-                give_back(server, &options.group, options.kind, &claimant).await?;
-                let problem = format!(
-                    "not claimed: {} must wait for deployments: {}",
-                    claimant.kind, holding.detail
-                );
-                return Ok(refuse(exit::NOT_STARTED, &problem));
+            group.holds = server.standing_holds(&group).await?;
+            if let Some(holding) = bloodraven_failover::ownership::hold::holding(&group) {
+                give_back(server, name, kind, claimant).await?;
+                return Ok(Err(ClaimRefusal::Deployment {
+                    kind: claimant.kind,
+                    detail: holding.detail,
+                }));
             }
         }
-        println!("{}", claim_message(&group, &claim, taken.renewed, options));
-        return Ok(exit::SUCCESS);
+        return Ok(Ok((group, taken)));
     }
-    Ok(refuse(
-        exit::UNAVAILABLE,
-        "not claimed: the group kept changing; try again",
-    ))
+    anyhow::bail!("not claimed: the group kept changing; try again")
 }
 
 /// Releases the claim if the owner holds it.

@@ -32,7 +32,9 @@ mod promote;
 mod reclone;
 mod render;
 mod request;
+mod rollout;
 mod runs;
+mod schedule;
 mod servers;
 mod site_work;
 mod status;
@@ -100,6 +102,7 @@ async fn dispatch(server: &Server, arguments: &Arguments) -> anyhow::Result<u8> 
     match &arguments.verb {
         Verb::Status(options) => status::run(server, options).await,
         Verb::Promote(options) => promote::run(server, options).await,
+        Verb::Rollout(options) => rollout::run(server, options).await,
         Verb::Cancel(options) => cancel::run(server, options).await,
         Verb::Explain(options) => explain::run(server, options).await,
         Verb::Runs(options) => runs::run(&arguments.cluster, options).await,

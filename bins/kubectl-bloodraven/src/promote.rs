@@ -4,6 +4,8 @@ use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use bloodraven_failover::status::availability::ranked_candidates;
+use bloodraven_failover::status::roles::published_primary;
 use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest};
 use bloodraven_types::enums::EventReason;
 use bloodraven_types::{Group, Timestamp};
@@ -16,7 +18,7 @@ use crate::ending::Ending;
 use crate::exit::{self, refuse};
 use crate::follow::{RunTracker, Step};
 use crate::render::cache_problem;
-use crate::request::{Decision, compose, validate_request};
+use crate::request::{Decision, compose, no_candidate_message, validate_request};
 
 /// The maximum number of attempts when concurrent updates of the group cause conflicts.
 const ATTEMPTS: u32 = 10;
@@ -27,17 +29,34 @@ const EVENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Requests a planned failover. The exit code reports the outcome.
 pub(crate) async fn run(server: &Server, options: &Promote) -> anyhow::Result<u8> {
-    let request = match compose(
-        &options.site,
-        options.max_lag_wait.as_deref(),
-        options.expect.as_deref(),
-    ) {
+    let (target, expect) = match &options.site {
+        Some(site) => (site.clone(), options.expect.clone()),
+        None => {
+            let Some(stored) = server.stored(&options.group).await? else {
+                return Ok(refuse(exit::USAGE, &server.absent(&options.group).await));
+            };
+            let group = bloodraven_crd::read(stored)?;
+            let Some(best) = ranked_candidates(&group).first().copied() else {
+                return Ok(refuse(
+                    exit::NOT_STARTED,
+                    &format!("not requested: {}", no_candidate_message(&group)),
+                ));
+            };
+            // The request means "away from this primary", so it must not move a primary that has changed since.
+            let primary = published_primary(&group).map(ToString::to_string);
+            (best.to_string(), options.expect.clone().or(primary))
+        }
+    };
+    let request = match compose(&target, options.max_lag_wait.as_deref(), expect.as_deref()) {
         Ok(request) => PlannedFailoverRequest {
             end_blockers: options.end_blockers,
             ..request
         },
         Err(problem) => return Ok(refuse(exit::USAGE, &problem)),
     };
+    if let Some(time) = options.at {
+        return crate::schedule::run(server, options, time, request).await;
+    }
     if options.dry_run {
         return crate::dry_run::run(server, options, request).await;
     }
@@ -220,6 +239,7 @@ fn is_retry_within(retry: Option<Timestamp>, left: Duration) -> bool {
     retry.is_some_and(|retry| retry.since(clock::now()) < left)
 }
 
-fn print_progress(start: Instant, line: &str) {
+/// Prints a line with the time since `start`.
+pub(crate) fn print_progress(start: Instant, line: &str) {
     println!("[{:>7.3}s] {line}", start.elapsed().as_secs_f64());
 }

@@ -2,6 +2,8 @@
 
 use bloodraven_failover::ownership::automation_hold;
 use bloodraven_failover::planned::unknown_site;
+use bloodraven_failover::status::availability::unavailability;
+use bloodraven_failover::status::roles::published_primary;
 use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest};
 use bloodraven_types::enums::{Phase, SiteRole};
 use bloodraven_types::{Group, PlannedFailover, RunId, SiteName};
@@ -85,6 +87,26 @@ pub(crate) fn validate_request(group: &Group, request: &PlannedFailoverRequest) 
         value: request.to_string(),
         before,
     }
+}
+
+/// Explains why the group has no site to promote.
+pub(crate) fn no_candidate_message(group: &Group) -> String {
+    let advice = format!("see: kubectl bloodraven status {}", group.key.name);
+    let Some(primary) = published_primary(group) else {
+        return format!("{} has no primary at the moment; {advice}", group.key);
+    };
+    let sites = group.spec.sites.iter();
+    let problems: Vec<String> = sites
+        .filter(|site| site.role == SiteRole::PrimaryCandidate && site.name != *primary)
+        .map(|site| {
+            let problem = unavailability(group, &site.name).unwrap_or("is paused, is unfit or has no ready sidecar");
+            format!("{} {problem}", site.name)
+        })
+        .collect();
+    if problems.is_empty() {
+        return format!("{primary} is the only PrimaryCandidate of {}", group.key);
+    }
+    format!("no site can be promoted: {}; {advice}", problems.join("; "))
 }
 
 /// Whether the request only adds `--end-blockers` to a run that is waiting in admission.

@@ -22,6 +22,9 @@ pub(crate) fn detail(seen: &Seen, columns: Columns, now: Timestamp) -> String {
     text.push_str(&unready_sites(group));
     text.push_str(&caches(group));
     text.push_str(&recovery(group, now));
+    if let Some(schedule) = crate::schedule::describe(group) {
+        text.push_str(&format!("\nScheduled failover: {schedule}\n"));
+    }
     if let Some(run) = group.run() {
         text.push('\n');
         text.push_str(&run_block(group, run, now));

@@ -1,0 +1,120 @@
+//! Finds the StatefulSet pods that run a group's servers and caches, and deletes them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use anyhow::{Context, anyhow};
+use bloodraven_types::pods::{is_cache_pod, is_mysql_pod};
+use bloodraven_types::{Group, SiteName};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{ApiResource, DeleteParams, DynamicObject, ListParams, Preconditions};
+use kube::{Api, Resource, ResourceExt};
+use serde_json::Value;
+
+use crate::api::Server;
+
+/// What a pod runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Workload {
+    Mysql,
+    Cache,
+}
+
+/// One pod that a StatefulSet wants for a site. The pod itself may be missing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Member {
+    pub(super) site: SiteName,
+    pub(super) workload: Workload,
+    pub(super) pod: String,
+    /// Absent if the pod does not exist, is terminating, or its StatefulSet's latest change is not processed yet.
+    pub(super) uid: Option<String>,
+    pub(super) is_ready: bool,
+    pub(super) is_outdated: bool,
+}
+
+impl fmt::Display for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "pod {}", self.pod)
+    }
+}
+
+/// Lists the group's members.
+pub(super) async fn list(server: &Server, group: &Group) -> anyhow::Result<Vec<Member>> {
+    let sets = api::<StatefulSet>(server).list(&ListParams::default()).await;
+    let pods = api::<Pod>(server).list(&ListParams::default()).await;
+    let sets = sets.context("listing StatefulSets")?;
+    Ok(find(group, &sets.items, &pods.context("listing pods")?.items))
+}
+
+/// Deletes the member's pod, unless it has already been replaced.
+pub(super) async fn delete(server: &Server, member: &Member) -> anyhow::Result<()> {
+    let params = DeleteParams::default().preconditions(Preconditions {
+        uid: member.uid.clone(),
+        resource_version: None,
+    });
+    match api::<Pod>(server).delete(&member.pod, &params).await {
+        Ok(_) => Ok(()),
+        Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => Ok(()),
+        Err(error) => Err(anyhow!(error).context(format!("deleting {member}"))),
+    }
+}
+
+/// Objects are read as JSON, because their typed deserializers are large.
+fn api<K: Resource<DynamicType = ()>>(server: &Server) -> Api<DynamicObject> {
+    Api::namespaced_with(server.client(), server.namespace(), &ApiResource::erase::<K>(&()))
+}
+
+/// Matches the pods of `sets` to the group's sites.
+pub(super) fn find(group: &Group, sets: &[DynamicObject], pods: &[DynamicObject]) -> Vec<Member> {
+    let pods: BTreeMap<String, &DynamicObject> = pods.iter().map(|pod| (pod.name_any(), pod)).collect();
+    let mut members = Vec::new();
+    for set in sets {
+        let number = |pointer| set.data.pointer(pointer).and_then(Value::as_i64);
+        let revision = set.data.pointer("/status/updateRevision").and_then(Value::as_str);
+        let revision = revision.filter(|_| number("/status/observedGeneration") >= set.metadata.generation);
+        let first = number("/spec/ordinals/start").unwrap_or(0);
+        for ordinal in first..first + number("/spec/replicas").unwrap_or(1) {
+            let name = format!("{}-{ordinal}", set.name_any());
+            let pod = pods.get(&name).copied();
+            // A pod that predates the adoption of its server has none of the labels that its replacement will get.
+            let mut labels = pod.map(|pod| pod.labels().clone()).unwrap_or_default();
+            labels.extend(expected_labels(set, &name, ordinal));
+            let pod = pod.filter(|pod| revision.is_some() && pod.metadata.deletion_timestamp.is_none());
+            let member = |site: &SiteName, workload| Member {
+                site: site.clone(),
+                workload,
+                pod: name.clone(),
+                uid: pod.and_then(ResourceExt::uid),
+                is_ready: pod.is_some_and(is_ready),
+                is_outdated: pod.is_some() && labels.get("controller-revision-hash").map(String::as_str) != revision,
+            };
+            for site in &group.spec.sites {
+                if is_mysql_pod(group, site, &labels) {
+                    members.push(member(&site.name, Workload::Mysql));
+                }
+                if is_cache_pod(group, site, &labels) {
+                    members.push(member(&site.name, Workload::Cache));
+                }
+            }
+        }
+    }
+    members
+}
+
+/// The labels that the StatefulSet gives a new pod.
+fn expected_labels(set: &DynamicObject, name: &str, ordinal: i64) -> BTreeMap<String, String> {
+    let template = set.data.pointer("/spec/template/metadata/labels").cloned();
+    let template = template.and_then(|labels| serde_json::from_value(labels).ok());
+    let mut labels: BTreeMap<String, String> = template.unwrap_or_default();
+    labels.insert("statefulset.kubernetes.io/pod-name".to_owned(), name.to_owned());
+    labels.insert("apps.kubernetes.io/pod-index".to_owned(), ordinal.to_string());
+    labels
+}
+
+fn is_ready(pod: &DynamicObject) -> bool {
+    let conditions = pod.data.pointer("/status/conditions").and_then(Value::as_array);
+    let has = |condition: &Value, key, value| condition.get(key).and_then(Value::as_str) == Some(value);
+    let mut conditions = conditions.into_iter().flatten();
+    conditions.any(|condition| has(condition, "type", "Ready") && has(condition, "status", "True"))
+}

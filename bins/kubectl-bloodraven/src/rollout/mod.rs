@@ -1,0 +1,213 @@
+//! `rollout`: an ordered update. Restarts the outdated replicas one at a time, fails over, and restarts the former
+//! primary.
+//!
+//! The claim is held only from the last check of a pod until its deletion is accepted. That excludes failovers,
+//! deployments and other rollouts at the moment of the decision, and leaves emergency failover on while the pod
+//! restarts.
+
+mod members;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use std::time::{Duration, Instant};
+
+use bloodraven_failover::fitness;
+use bloodraven_failover::ownership::claimant::Claimant;
+use bloodraven_types::{ConfigDuration, Group, SiteName, SiteState};
+
+use self::members::{Member, Workload};
+use self::plan::{Step, next_step};
+use crate::api::Server;
+use crate::args::{Kind, Output, Promote, Rollout};
+use crate::exit::{self, refuse};
+use crate::promote::{self, print_progress};
+use crate::{claim, clock};
+
+/// How often the group and its pods are read.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a step must stay the same before it is taken, so that the cache's status reflects a restart too.
+const CONFIRMATION_PERIOD: Duration = Duration::from_secs(3);
+/// How long the claim of a killed rollout delays an emergency failover.
+const CLAIM_TTL: ConfigDuration = ConfigDuration::seconds(10);
+
+/// One read of the group and its pods.
+struct Snapshot {
+    group: Group,
+    members: Vec<Member>,
+    step: Step,
+}
+
+/// A step that waits for confirmation by newer probes.
+struct Proposal {
+    snapshot: Snapshot,
+    since: Instant,
+}
+
+/// Runs the rollout and returns the exit code.
+pub(crate) async fn run(server: &Server, options: &Rollout) -> anyhow::Result<u8> {
+    if server.stored(&options.group).await?.is_none() {
+        return Ok(refuse(exit::USAGE, &server.absent(&options.group).await));
+    }
+    let first = Snapshot::read(server, &options.group).await?;
+    if first.members.is_empty() {
+        let problem = format!(
+            "no StatefulSet in namespace {} has pods of {}; check spec.sites[].podSelector",
+            server.namespace(),
+            options.group
+        );
+        return Ok(refuse(exit::NOT_STARTED, &problem));
+    }
+    first.summary().iter().for_each(|line| println!("{line}"));
+    if options.dry_run {
+        println!("next step: {}", first.step);
+        let is_refused = matches!(first.step, Step::Refuse(_));
+        return Ok(if is_refused { exit::NOT_STARTED } else { exit::SUCCESS });
+    }
+    Box::pin(take_steps(server, options)).await
+}
+
+async fn take_steps(server: &Server, options: &Rollout) -> anyhow::Result<u8> {
+    let start = Instant::now();
+    let mut step_start = start;
+    let mut proposal: Option<Proposal> = None;
+    let mut last_reason = String::new();
+    loop {
+        let snapshot = Snapshot::read(server, &options.group).await?;
+        let earlier = proposal.take().filter(|earlier| earlier.snapshot.step == snapshot.step);
+        let is_confirmed = earlier
+            .as_ref()
+            .is_some_and(|earlier| earlier.is_confirmed_by(&snapshot));
+        let wait_reason = match &snapshot.step {
+            Step::Wait(reason) => Some(reason.clone()),
+            Step::Restart(_) | Step::FailOver { .. } | Step::Refuse(_) | Step::Done if !is_confirmed => {
+                Some("the topology manager has not reported new probes of all sites".to_owned())
+            }
+            Step::Restart(member) => restart(server, &options.group, member).await?,
+            Step::FailOver { source, target } => {
+                print_progress(start, &snapshot.step.to_string());
+                match promote::run(server, &promotion(options, source, target)).await? {
+                    exit::SUCCESS => None,
+                    code => return Ok(refuse(code, &stopped_message(options, "the failover did not succeed"))),
+                }
+            }
+            Step::Refuse(reason) => return Ok(refuse(exit::NOT_STARTED, &stopped_message(options, reason))),
+            Step::Done => {
+                print_progress(start, &snapshot.step.to_string());
+                return Ok(exit::SUCCESS);
+            }
+        };
+        let Some(reason) = wait_reason else {
+            if matches!(snapshot.step, Step::Restart(_)) {
+                print_progress(start, &snapshot.step.to_string());
+            }
+            step_start = Instant::now();
+            continue;
+        };
+        if step_start.elapsed() >= options.timeout {
+            let problem = format!("no progress for {:?}: {reason}", options.timeout);
+            return Ok(refuse(exit::NOT_STARTED, &stopped_message(options, &problem)));
+        }
+        // Every step waits briefly for its confirmation, which is not worth a line.
+        if reason != last_reason && (is_confirmed || matches!(snapshot.step, Step::Wait(_))) {
+            print_progress(start, &format!("waiting: {reason}"));
+            last_reason = reason;
+        }
+        let since = Instant::now();
+        proposal = earlier.or(Some(Proposal { snapshot, since }));
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Deletes the pod under the claim. Returns the reason if it was not deleted.
+async fn restart(server: &Server, name: &str, member: &Member) -> anyhow::Result<Option<String>> {
+    // The owner is unique, because two rollouts with the same owner would share the claim.
+    let claimant = Claimant {
+        kind: Kind::Update.to_claim_kind(),
+        owner: format!("rollout-{}-{}", std::process::id(), clock::now().to_compact_string()),
+        site: None,
+        ttl: Some(CLAIM_TTL),
+    };
+    if let Err(refusal) = claim::acquire(server, name, Kind::Update, &claimant).await? {
+        return Ok(Some(refusal.to_string()));
+    }
+    let deletion = async {
+        if Snapshot::read(server, name).await?.step != Step::Restart(member.clone()) {
+            return Ok(Some("the group has changed".to_owned()));
+        }
+        members::delete(server, member).await.map(|()| None)
+    };
+    // The decision is valid only while the claim is held.
+    let result = tokio::time::timeout(CLAIM_TTL.get() / 2, deletion).await;
+    claim::give_back(server, name, Kind::Update, &claimant).await?;
+    result.unwrap_or_else(|_| Ok(Some("the API server responds too slowly".to_owned())))
+}
+
+fn promotion(options: &Rollout, source: &SiteName, target: &SiteName) -> Promote {
+    Promote {
+        group: options.group.clone(),
+        site: Some(target.to_string()),
+        at: None,
+        max_lag_wait: None,
+        expect: Some(source.to_string()),
+        end_blockers: false,
+        dry_run: false,
+        output: Output::Table,
+        wait: true,
+        timeout: options.timeout,
+    }
+}
+
+fn stopped_message(options: &Rollout, problem: &str) -> String {
+    format!(
+        "rollout stopped: {problem}\nWhen that is resolved, continue with: kubectl bloodraven rollout {}",
+        options.group
+    )
+}
+
+impl Snapshot {
+    async fn read(server: &Server, name: &str) -> anyhow::Result<Self> {
+        let mut group = server.group(name).await?;
+        group.holds = server.standing_holds(&group).await?;
+        let members = members::list(server, &group).await?;
+        let step = next_step(&group, &members, clock::now());
+        Ok(Self { group, members, step })
+    }
+
+    /// Lists the outdated pods, and the sites that the rollout skips.
+    fn summary(&self) -> Vec<String> {
+        let outdated = self.members.iter().filter(|member| member.is_outdated);
+        let outdated: Vec<&str> = outdated.map(|member| member.pod.as_str()).collect();
+        let mut lines = vec![if outdated.is_empty() {
+            format!("no pod of {} is outdated", self.group.key)
+        } else {
+            format!("outdated pods of {}: {}", self.group.key, outdated.join(", "))
+        }];
+        for site in self.group.spec.sites.iter().map(|site| &site.name) {
+            let is_own = |member: &Member| member.site == *site && member.workload == Workload::Mysql;
+            if !self.members.iter().any(is_own) {
+                lines.push(format!(
+                    "skipping {site}: no StatefulSet in this namespace runs its server"
+                ));
+            } else if fitness::is_paused(&self.group, site) {
+                lines.push(format!("skipping {site}: it is paused"));
+            }
+        }
+        lines
+    }
+}
+
+impl Proposal {
+    /// Whether every reachable site has been probed again. A status can predate a restart, and is frozen while the
+    /// topology manager is down.
+    fn is_confirmed_by(&self, snapshot: &Snapshot) -> bool {
+        let before = &self.snapshot.group.status.sites;
+        let sites = snapshot.group.status.sites.iter();
+        let mut reachable = sites.filter(|site| matches!(site.state, SiteState::ReadOnly | SiteState::Writable));
+        self.since.elapsed() >= CONFIRMATION_PERIOD
+            && reachable.all(|site| {
+                let mut before = before.iter();
+                !before.any(|earlier| earlier.name == site.name && earlier.last_seen == site.last_seen)
+            })
+    }
+}
