@@ -123,6 +123,16 @@ pub fn install(parts: &[Part], progress: &dyn Progress) -> Result<(), InstallErr
     results.into_iter().collect()
 }
 
+/// Installs MySQL 8.4 unless it is already installed, and returns the directory that holds `bin`, `lib` and `share`.
+///
+/// # Errors
+/// The error of the step that failed.
+pub fn install_mysql_lts(progress: &dyn Progress) -> Result<PathBuf, InstallError> {
+    let _lock = lock(Part::Mysql, progress)?;
+    mysql_lts::install(progress)?;
+    Ok(mysql_lts::root())
+}
+
 /// Installs one part unless it is already installed. Call [`check_tools`] first to check the prerequisites.
 ///
 /// # Errors

@@ -1,7 +1,7 @@
 //! Runs kubectl and helm as an administrator would.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -15,6 +15,7 @@ pub(super) struct Client {
     kubeconfig: PathBuf,
     kubectl: PathBuf,
     helm: PathBuf,
+    plugin: PathBuf,
     charts: PathBuf,
     pub(super) namespace: String,
 }
@@ -28,6 +29,7 @@ impl Client {
             kubeconfig: kubeconfig.to_path_buf(),
             kubectl: bloodraven_server_binaries::kubectl()?,
             helm,
+            plugin: workspace.programs().join("kubectl-bloodraven"),
             charts: workspace.path("k8s/charts"),
             namespace: "bloodraven-test".to_owned(),
         })
@@ -51,28 +53,24 @@ impl Client {
         Ok(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 
-    /// Applies objects.
+    /// Returns the command that runs the kubectl plugin in the test namespace.
+    pub(super) fn plugin(&self, arguments: &[&str]) -> Command {
+        let mut command = self.command(&self.plugin);
+        command.args(arguments);
+        command
+    }
+
+    /// Runs kubectl with `object` as its standard input, and returns its standard output.
     ///
     /// # Errors
-    /// When the API server refuses one.
-    pub(super) fn apply(&self, objects: &serde_json::Value) -> anyhow::Result<()> {
-        use std::io::Write;
+    /// When the API server refuses the object.
+    pub(super) fn send(&self, arguments: &[&str], object: &serde_json::Value) -> anyhow::Result<String> {
+        let (input, mut pipe) = std::io::pipe().context("creating a pipe")?;
+        // The objects are smaller than a pipe's buffer.
+        serde_json::to_writer(&mut pipe, object).context("writing to kubectl")?;
+        drop(pipe);
         let mut command = self.command(&self.kubectl);
-        command
-            .args(["apply", "--filename=-"])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null());
-        let mut child = command.spawn().context("starting kubectl")?;
-        let mut input = child.stdin.take().context("writing to kubectl")?;
-        input
-            .write_all(objects.to_string().as_bytes())
-            .context("writing to kubectl")?;
-        drop(input);
-        let status = child.wait().context("waiting for kubectl")?;
-        if !status.success() {
-            bail!("kubectl apply failed with {status}");
-        }
-        Ok(())
+        capture_stdout(command.args(arguments).arg("--filename=-").stdin(input))
     }
 
     /// Installs or upgrades a release of one of our charts.
@@ -157,11 +155,9 @@ impl Client {
     }
 }
 
-fn capture_stdout(command: &mut Command) -> anyhow::Result<String> {
-    let Output { status, stdout, stderr } = command
-        .stdin(Stdio::null())
-        .output()
-        .with_context(|| format!("starting {command:?}"))?;
+/// Runs a command and returns its standard output. If it fails, the error includes its standard error.
+pub(super) fn capture_stdout(command: &mut Command) -> anyhow::Result<String> {
+    let Output { status, stdout, stderr } = command.output().with_context(|| format!("starting {command:?}"))?;
     if !status.success() {
         let words: Vec<_> = command.get_args().take(6).map(|word| word.to_string_lossy()).collect();
         bail!(

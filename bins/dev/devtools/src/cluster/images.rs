@@ -1,10 +1,11 @@
 //! The images that the charts' pods run.
 
 use std::os::unix::fs::symlink;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
-use bloodraven_server_binaries::{files, run, static_shell};
+use bloodraven_server_binaries::{SilentProgress, files, install_mysql_lts, run, static_shell};
 use bloodraven_tasks::Workspace;
 
 use super::node::Node;
@@ -13,6 +14,10 @@ use super::node::Node;
 const MYSQL: &str = "mysql:9.7";
 /// The same image with a shell, which the public image has and the chart needs.
 const MYSQL_WITH_SHELL: &str = "bloodraven-cluster/mysql:9.7";
+/// The public image of the release series from which the test upgrades.
+pub(super) const OLDER_MYSQL: &str = "mysql:8.4";
+/// Its stand-in: the later image, with MySQL 8.4 first on the search path.
+const OLDER_MYSQL_STAND_IN: &str = "bloodraven-cluster/mysql:8.4";
 /// The commands that the chart's scripts call.
 const COMMANDS: [&str; 4] = ["cat", "rm", "sh", "sleep"];
 
@@ -22,6 +27,8 @@ pub(super) struct Images {
     /// The image with all Bloodraven binaries.
     pub(super) bloodraven: Option<String>,
     pub(super) mysql: Option<String>,
+    /// MySQL 8.4.
+    pub(super) older_mysql: Option<String>,
     pub(super) nats: Option<String>,
 }
 
@@ -57,10 +64,12 @@ impl Images {
             add_shell(workspace)?;
             MYSQL_WITH_SHELL
         };
+        add_older_mysql(mysql)?;
         let [bloodraven, nats, _] = images.map(str::to_owned);
         Ok(Self {
             bloodraven: Some(bloodraven),
             mysql: Some(mysql.to_owned()),
+            older_mysql: Some(OLDER_MYSQL_STAND_IN.to_owned()),
             nats: Some(nats),
         })
     }
@@ -70,7 +79,7 @@ impl Images {
     /// # Errors
     /// When docker or the node fails.
     pub(super) fn load(&self, node: &Node) -> anyhow::Result<()> {
-        let images = [&self.bloodraven, &self.mysql, &self.nats];
+        let images = [&self.bloodraven, &self.mysql, &self.older_mysql, &self.nats];
         let mut save = Command::new("docker")
             .args(["image", "save"])
             .args(images.into_iter().flatten())
@@ -100,14 +109,30 @@ fn add_shell(workspace: &Workspace) -> anyhow::Result<()> {
         &context.join("Dockerfile"),
         format!("FROM {MYSQL}\nCOPY bin/ /usr/bin/\n").as_bytes(),
     )?;
+    build(MYSQL_WITH_SHELL, &context, &context.join("Dockerfile"))?;
+    Ok(files::remove_all(&context)?)
+}
+
+/// Builds the stand-in for MySQL 8.4 on top of `base`.
+fn add_older_mysql(base: &str) -> anyhow::Result<()> {
+    let root = install_mysql_lts(&SilentProgress)?;
+    let dockerfile = root.with_file_name("8.4.Dockerfile");
+    let instructions = format!(
+        "FROM {base}\nCOPY lib/ /opt/mysql/lib/\nCOPY share/mysql/ /opt/mysql/share/mysql/\n\
+         COPY bin/mysqld bin/mysql bin/mysqladmin /opt/mysql/bin/\nENV PATH=/opt/mysql/bin:$PATH\n"
+    );
+    files::write_private(&dockerfile, instructions.as_bytes())?;
+    build(OLDER_MYSQL_STAND_IN, &root, &dockerfile)
+}
+
+fn build(tag: &str, context: &Path, dockerfile: &Path) -> anyhow::Result<()> {
     // Use the legacy builder, which needs no Docker plugin.
     let mut build = Command::new("docker");
     build
         .env("DOCKER_BUILDKIT", "0")
-        .args(["build", "--quiet", "--tag", MYSQL_WITH_SHELL])
-        .arg(&context);
-    run("cluster", &mut build)?;
-    Ok(files::remove_all(&context)?)
+        .args(["build", "--quiet", "--tag", tag, "--file"]);
+    run("cluster", build.arg(dockerfile).arg(context))?;
+    Ok(())
 }
 
 /// Returns the Helm values `<key>.repository` and `<key>.tag`.

@@ -2,6 +2,7 @@
 
 mod client;
 mod images;
+mod maintenance;
 mod node;
 mod test;
 mod writer;
@@ -56,6 +57,7 @@ fn run_test(workspace: &Workspace, options: &cli::ClusterTest) -> anyhow::Result
         }
         let images = Images {
             bloodraven: Some(options.image.clone()),
+            older_mysql: Some(images::OLDER_MYSQL.to_owned()),
             ..Images::default()
         };
         return test::run(&Client::new(workspace, kubeconfig)?, &images);

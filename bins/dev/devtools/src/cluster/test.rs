@@ -7,15 +7,13 @@ use bloodraven_tasks::pulse::Pulse;
 
 use super::client::Client;
 use super::images::{self, Images};
+use super::maintenance::{GROUP, Group};
 use super::writer::Writer;
 
 const CONTROLLERS: &str = "bloodraven";
 const DEFINITION: &str = "mysqlfailovergroups.shipstream.io";
-const GROUP: &str = "orders";
-/// How long to wait for every site to replicate from the primary, after installation or a restart.
-const READY_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long a planned failover may take.
-const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
+/// The value that lets a rollout fail over right after an earlier failover.
+const NO_COOLDOWN: &str = "spec.failoverCooldown=0s";
 /// How long to wait for deleted objects to disappear.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
 /// The kinds that the charts keep on purpose, as their notes say, so that the data can be reused.
@@ -56,18 +54,49 @@ pub(super) fn run(client: &Client, images: &Images) -> anyhow::Result<()> {
         anyhow::Ok(())
     };
     step("the controllers' chart is installed", steps.install_controllers(&[]))?;
-    step("the group is Ready", steps.install_group(&[]))?;
+    step(
+        "the group is Ready on MySQL 8.4",
+        steps.install_group(images.older_mysql.as_ref(), &[]),
+    )?;
     let writer = Writer::start(client, GROUP)?;
+    writer.query("SET time_zone = 'UTC'")?;
     step("an application writes through the primary's Service", Ok(String::new()))?;
-    step("the planned failover to pdx succeeded", steps.move_to(&writer, "pdx"))?;
-    step("the primary's pod was deleted", steps.delete_primary(&writer))?;
-    step("both releases are upgraded", steps.upgrade(&writer))?;
+    let group = Group(client);
+    let measured_step = |what: &str, action: &dyn Fn() -> anyhow::Result<()>| {
+        let outage = writer
+            .measure_outage(action)
+            .with_context(|| format!("testing that {what}"))?;
+        step(
+            what,
+            Ok(format!(
+                "; the longest pause of writes was {:.2} s",
+                outage.as_secs_f64()
+            )),
+        )
+    };
+    measured_step("a planned failover moved the primary", &|| group.fail_over("pdx"))?;
+    // The next two steps are within the cooldown of the one before.
+    measured_step("the primary's pod was evicted", &|| group.evict_primary())?;
+    measured_step("the primary's pod was deleted", &|| group.delete_primary())?;
+    step("both releases are upgraded", steps.upgrade())?;
+    measured_step("a rollout that was killed at each step completed", &|| group.roll_out())?;
+    step("the primary runs MySQL", check_version(&writer))?;
+    step("the group uses SemiSync", steps.enable_semi_sync())?;
+    measured_step("a killed primary was replaced", &|| group.kill_primary())?;
     step(
         "every acknowledged write is present",
         writer.verify().map(|count| format!(": {count}")),
     )?;
     step("a user who deletes the group is warned", steps.check_delete_warning())?;
     step("everything is uninstalled", steps.uninstall())
+}
+
+fn check_version(writer: &Writer<'_>) -> anyhow::Result<String> {
+    let version = writer.query("SELECT VERSION()")?;
+    if version.starts_with("8.") {
+        bail!("the primary still runs MySQL {version} after the rollout");
+    }
+    Ok(format!(" {}", version.trim()))
 }
 
 struct Steps<'a> {
@@ -86,91 +115,31 @@ impl Steps<'_> {
         Ok(String::new())
     }
 
-    /// Installs the group with `SemiSync`, because the test deletes the primary's pod and must lose no acknowledged
-    /// write.
-    fn install_group(&self, more: &[&str]) -> anyhow::Result<String> {
+    fn install_group(&self, mysql: Option<&String>, more: &[&str]) -> anyhow::Result<String> {
         let mut values = images::value("sidecar.image", self.images.bloodraven.as_ref());
-        values.extend(images::value("mysql.image", self.images.mysql.as_ref()));
+        values.extend(images::value("mysql.image", mysql));
         // Request little memory, so that the pods fit on any node.
-        let own = [
-            "spec.durability=SemiSync",
-            "spec.failoverCooldown=0s",
-            "mysql.resources.requests.memory=256Mi",
-        ];
+        let own = ["mysql.resources.requests.memory=256Mi"];
         values.extend(own.iter().chain(more).map(|value| (*value).to_owned()));
         self.client.install(GROUP, "mysql-group", &values)?;
-        self.ready()?;
+        let group = Group(self.client);
+        group.wait_until_ready()?;
         let own = format!("--selector=app.kubernetes.io/instance={CONTROLLERS}");
         let wait = ["rollout", "status", "deployment", &own, "--timeout=5m"];
         self.client.kubectl(&wait).with_context(|| self.client.diagnostics())?;
-        Ok(format!(", {} is writable", self.active()?))
+        Ok(format!(", {} is writable", group.primary()?))
     }
 
-    fn move_to(&self, writer: &Writer<'_>, site: &str) -> anyhow::Result<String> {
-        let request = format!("bloodraven.shipstream.io/planned-failover={site}");
-        self.client
-            .kubectl(&["annotate", "mysqlfailovergroup", GROUP, &request])?;
-        self.client.wait_until(
-            "the planned failover to complete",
-            FAILOVER_TIMEOUT,
-            &[
-                "get",
-                "mysqlfailovergroup",
-                GROUP,
-                "-o=jsonpath={.status.plannedFailover.result.outcome}",
-            ],
-            |outcome| !outcome.is_empty(),
-        )?;
-        let outcome = self.client.kubectl(&[
-            "get",
-            "mysqlfailovergroup",
-            GROUP,
-            "-o=jsonpath={.status.plannedFailover.result.outcome}: {.status.plannedFailover.targetSite}",
-        ])?;
-        if outcome != format!("Succeeded: {site}") {
-            bail!("the planned failover to {site} did not succeed: {outcome}");
-        }
-        writer.wait_for_writes()?;
-        self.ready()?;
-        Ok(String::new())
-    }
-
-    /// Deletes the primary's pod, and checks that writes resume on any site.
-    fn delete_primary(&self, writer: &Writer<'_>) -> anyhow::Result<String> {
-        let started = Instant::now();
-        // Wait for the deletion, because the pod may accept writes until it has terminated.
-        self.client.kubectl(&["delete", "pod", &pod(&self.active()?)])?;
-        writer.wait_for_writes()?;
-        let elapsed = started.elapsed().as_secs_f64();
-        self.ready()?;
-        Ok(format!(": writes resumed {elapsed:.1} s later, at {}", self.active()?))
-    }
-
-    /// Upgrades as the chart's notes describe: the controllers automatically, then the servers one by one, primary
-    /// last.
-    fn upgrade(&self, writer: &Writer<'_>) -> anyhow::Result<String> {
+    /// Upgrades the controllers, and changes the servers' image, which restarts no server.
+    fn upgrade(&self) -> anyhow::Result<String> {
         self.install_controllers(&["settings.leader\\.lease-duration=6s"])?;
-        self.install_group(&["mysql.settings.max_connections=180"])?;
-        let sites = self
-            .client
-            .kubectl(&["get", "mysqlfailovergroup", GROUP, "-o=jsonpath={.spec.sites[*].name}"])?;
-        let active = self.active()?;
-        let (last, first): (Vec<&str>, Vec<&str>) = sites.split_whitespace().partition(|site| *site == active);
-        for site in first.into_iter().chain(last) {
-            self.client.kubectl(&["delete", "pod", &pod(site)])?;
-            let arguments = [
-                "get",
-                "pod",
-                &pod(site),
-                "-o=jsonpath={.status.conditions[?(@.type=='Ready')].status}",
-            ];
-            self.client
-                .wait_until("the restarted server", READY_TIMEOUT, &arguments, |ready| {
-                    ready == "True"
-                })?;
-            self.ready()?;
-        }
-        writer.wait_for_writes()?;
+        self.install_group(self.images.mysql.as_ref(), &[NO_COOLDOWN])
+    }
+
+    /// An emergency failover loses no acknowledged write only under `SemiSync`.
+    fn enable_semi_sync(&self) -> anyhow::Result<String> {
+        self.install_group(self.images.mysql.as_ref(), &[NO_COOLDOWN, "spec.durability=SemiSync"])?;
+        Group(self.client).wait_for("{.status.semiSync.inForce}", |primary| !primary.is_empty())?;
         Ok(String::new())
     }
 
@@ -229,24 +198,4 @@ impl Steps<'_> {
         self.client.kubectl(&["delete", "crd", DEFINITION])?;
         Ok(String::new())
     }
-
-    fn ready(&self) -> anyhow::Result<()> {
-        let condition = "-o=jsonpath={.status.conditions[?(@.type=='Ready')].status}";
-        let arguments = ["get", "mysqlfailovergroup", GROUP, condition];
-        self.client
-            .wait_until("the group to be Ready", READY_TIMEOUT, &arguments, |ready| {
-                ready == "True"
-            })?;
-        Ok(())
-    }
-
-    fn active(&self) -> anyhow::Result<String> {
-        let arguments = ["get", "mysqlfailovergroup", GROUP, "-o=jsonpath={.status.activeSite}"];
-        self.client
-            .wait_until("an active site", READY_TIMEOUT, &arguments, |site| !site.is_empty())
-    }
-}
-
-fn pod(site: &str) -> String {
-    format!("mysql-{GROUP}-{site}-0")
 }

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use jiff::Timestamp;
 use serde_json::json;
 
 use super::client::Client;
@@ -41,21 +42,24 @@ impl<'a> Writer<'a> {
         ])?;
         let service = format!("mysql-{group}-primary");
         let password = json!({ "secretKeyRef": { "name": format!("mysql-{group}-accounts"), "key": "app-password" } });
-        client.apply(&json!({
-            "apiVersion": "v1",
-            "kind": "Pod",
-            "metadata": { "name": POD },
-            "spec": {
-                "terminationGracePeriodSeconds": 0,
-                "containers": [{
-                    "name": POD,
-                    "image": image.trim(),
-                    "imagePullPolicy": "IfNotPresent",
-                    "command": ["/bin/sh", "-c", SCRIPT],
-                    "env": [{ "name": "HOST", "value": service }, { "name": "PASSWORD", "valueFrom": password }],
-                }],
-            },
-        }))?;
+        client.send(
+            &["apply"],
+            &json!({
+                "apiVersion": "v1",
+                "kind": "Pod",
+                "metadata": { "name": POD },
+                "spec": {
+                    "terminationGracePeriodSeconds": 0,
+                    "containers": [{
+                        "name": POD,
+                        "image": image.trim(),
+                        "imagePullPolicy": "IfNotPresent",
+                        "command": ["/bin/sh", "-c", SCRIPT],
+                        "env": [{ "name": "HOST", "value": service }, { "name": "PASSWORD", "valueFrom": password }],
+                    }],
+                },
+            }),
+        )?;
         let writer = Self { client, service };
         writer.wait_for_writes()?;
         Ok(writer)
@@ -79,14 +83,34 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
+    /// Runs `action`, and returns the longest time between two acknowledged writes meanwhile, on the node's clock.
+    pub(super) fn measure_outage(&self, action: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Duration> {
+        let first = self.acknowledged()?;
+        action()?;
+        self.wait_for_writes()?;
+        let log = self.client.kubectl(&["logs", POD, "--timestamps"])?;
+        let times: Vec<Timestamp> = log
+            .lines()
+            .filter_map(|line| line.split_once(' '))
+            .filter(|(_, number)| number.parse().is_ok_and(|number: u64| number >= first))
+            .map(|(time, _)| time.parse())
+            .collect::<Result<_, _>>()?;
+        let gaps = times.iter().zip(times.iter().skip(1));
+        let gaps = gaps.map(|(earlier, later)| later.duration_since(*earlier).unsigned_abs());
+        gaps.max().context("the writer's log is empty")
+    }
+
+    /// Runs statements on the primary as the application.
+    pub(super) fn query(&self, sql: &str) -> anyhow::Result<String> {
+        let script = r#"mysql --no-defaults --ssl-mode=REQUIRED --host="$HOST" --user=app --password="$PASSWORD" app \
+            --skip-column-names --execute="$0""#;
+        self.client.kubectl(&["exec", POD, "--", "/bin/sh", "-c", script, sql])
+    }
+
     /// Checks that every acknowledged write is on the primary, and deletes the writer.
     pub(super) fn verify(&self) -> anyhow::Result<u64> {
         let acknowledged = self.acknowledged()?;
-        let count = format!(
-            "mysql --no-defaults --ssl-mode=REQUIRED --host=\"$HOST\" --user=app --password=\"$PASSWORD\" app --skip-column-names \
-             --execute='SELECT COUNT(*) FROM written WHERE number <= {acknowledged}' 2>/dev/null"
-        );
-        let found = self.client.kubectl(&["exec", POD, "--", "/bin/sh", "-c", &count])?;
+        let found = self.query(&format!("SELECT COUNT(*) FROM written WHERE number <= {acknowledged}"))?;
         let found: u64 = found.trim().parse().context("counting the writes")?;
         self.client.kubectl(&["delete", "pod", POD])?;
         if found != acknowledged {

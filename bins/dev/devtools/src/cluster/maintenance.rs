@@ -1,0 +1,206 @@
+//! Maintenance on a running group: planned failovers, evictions, deletions and rollouts.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use serde_json::json;
+
+use super::client::{Client, capture_stdout};
+
+/// The name of the group and of its Helm release.
+pub(super) const GROUP: &str = "orders";
+/// How long to wait for every site to replicate from the primary, after installation or a restart.
+const READY_TIMEOUT: Duration = Duration::from_secs(300);
+/// The progress lines of a rollout after which it is killed. Each pod and the failover have one or two.
+const ROLLOUT_STEPS: [&str; 3] = ["restarting", "failing over", "phase:"];
+
+/// The group under test.
+#[derive(Clone, Copy)]
+pub(super) struct Group<'a>(pub(super) &'a Client);
+
+impl Group<'_> {
+    /// Requests a planned failover with the annotation, and waits until it has succeeded.
+    pub(super) fn fail_over(self, site: &str) -> anyhow::Result<()> {
+        let request = format!("bloodraven.shipstream.io/planned-failover={site}");
+        self.expect_one_planned_failover(|| {
+            self.0.kubectl(&["annotate", "mysqlfailovergroup", GROUP, &request])?;
+            self.wait_for("{.status.plannedFailover.result.outcome}", |outcome| {
+                !outcome.is_empty()
+            })
+        })
+    }
+
+    /// Evicts the primary's pod as `kubectl drain` does, and checks that the disruption budget protects the other
+    /// sites meanwhile.
+    pub(super) fn evict_primary(self) -> anyhow::Result<()> {
+        let primary = self.primary()?;
+        let sites = self.field("{.spec.sites[*].name}")?;
+        let other = sites.split_whitespace().find(|site| *site != primary);
+        let other = other.context("the group has only one site")?;
+        let budget = [
+            "get",
+            "poddisruptionbudget",
+            &format!("mysql-{GROUP}"),
+            "-o=jsonpath={.status.disruptionsAllowed}",
+        ];
+        let what = "the disruption budget to allow an eviction";
+        self.0
+            .wait_until(what, READY_TIMEOUT, &budget, |allowed| allowed == "1")?;
+        self.expect_one_planned_failover(|| {
+            self.evict(&primary)?;
+            match self.evict(other) {
+                Err(error) if error.to_string().contains("TooManyRequests") => {}
+                Err(error) => return Err(error),
+                Ok(()) => bail!("the disruption budget let {other} be evicted together with {primary}"),
+            }
+            let uid = [
+                "get",
+                "pod",
+                &pod(&primary),
+                "-o=jsonpath={.metadata.deletionTimestamp}",
+            ];
+            self.0
+                .wait_until("the pod to be replaced", READY_TIMEOUT, &uid, str::is_empty)
+        })
+    }
+
+    /// Deletes the primary's pod.
+    pub(super) fn delete_primary(self) -> anyhow::Result<()> {
+        self.expect_one_planned_failover(|| self.0.kubectl(&["delete", "pod", &pod(&self.primary()?)]))
+    }
+
+    /// Kills the primary's mysqld, and waits for the emergency failover.
+    pub(super) fn kill_primary(self) -> anyhow::Result<()> {
+        let before = self.field("{.status.emergency.runID}")?;
+        let kill = "kill -9 $(cat /run/mysqld/mysqld.pid)";
+        // The sidecar's image has no shell, and the shell in the MySQL container may die with the container.
+        let killed = self.0.kubectl(&[
+            "exec",
+            &pod(&self.primary()?),
+            "--container=mysql",
+            "--",
+            "/bin/sh",
+            "-c",
+            kill,
+        ]);
+        self.wait_for("{.status.emergency.runID}", |run| run != before)
+            .with_context(|| format!("the result of the kill was {killed:?}"))?;
+        self.wait_until_ready()
+    }
+
+    /// Runs `kubectl bloodraven rollout`, kills it after each new step, and runs it again until it completes.
+    pub(super) fn roll_out(self) -> anyhow::Result<()> {
+        // A rollout that is killed between two lines can leave its claim behind.
+        let claim = ["claim", GROUP, "--kind=update", "--owner=killed-rollout", "--ttl=10s"];
+        capture_stdout(&mut self.0.plugin(&claim))?;
+        let mut steps = BTreeSet::new();
+        self.expect_one_planned_failover(|| {
+            while !self.roll_out_until_new_step(&mut steps)? {}
+            Ok(String::new())
+        })?;
+        let sites = self.field("{.spec.sites[*].name}")?.split_whitespace().count();
+        ensure!(
+            steps.len() == sites + 2,
+            "expected one restart for each of {sites} sites and one failover, but the steps were {steps:?}"
+        );
+        Ok(())
+    }
+
+    /// Returns whether the rollout completed.
+    fn roll_out_until_new_step(self, steps: &mut BTreeSet<String>) -> anyhow::Result<bool> {
+        let mut command = self.0.plugin(&["rollout", GROUP, "--timeout=5m"]);
+        let mut rollout = command.stdout(Stdio::piped()).spawn().context("starting the rollout")?;
+        let output = rollout.stdout.take().context("reading the rollout's output")?;
+        for line in BufReader::new(output).lines() {
+            let line = line?;
+            let text = line.split_once("] ").map_or("", |(_, text)| text);
+            let step = ROLLOUT_STEPS.iter().find(|step| text.starts_with(**step));
+            // Restarts differ by their pod. The failover's other lines all count as one step.
+            let step = step.map(|step| if *step == "restarting" { text } else { *step });
+            if step.is_some_and(|step| steps.insert(step.to_owned())) {
+                rollout.kill()?;
+                rollout.wait()?;
+                return Ok(false);
+            }
+        }
+        let status = rollout.wait()?;
+        ensure!(
+            status.success(),
+            "the rollout failed with {status}\n{}",
+            self.0.diagnostics()
+        );
+        Ok(true)
+    }
+
+    /// Checks that `action` moves the primary by exactly one planned failover, and by no emergency failover.
+    fn expect_one_planned_failover(self, action: impl FnOnce() -> anyhow::Result<String>) -> anyhow::Result<()> {
+        let state = || {
+            let generation: u64 = self.field("{.status.topologyGeneration}")?.parse().unwrap_or(0);
+            anyhow::Ok((generation, self.field("{.status.emergency.runID}")?))
+        };
+        let source = self.primary()?;
+        let (generation, emergency) = state()?;
+        action()?;
+        let run = self.field("{.status.plannedFailover.result.outcome} from {.status.plannedFailover.sourceSite}")?;
+        if run != format!("Succeeded from {source}") {
+            let message = self.field("{.status.plannedFailover.message}")?;
+            bail!("no planned failover from {source} succeeded; the last one is {run:?}: {message}");
+        }
+        self.wait_for("{.status.activeSite}", |site| !site.is_empty() && site != source)?;
+        self.wait_until_ready()?;
+        ensure!(
+            state()? == (generation + 1, emergency),
+            "the primary did not move by exactly one planned failover: {}",
+            self.field("{.status}")?
+        );
+        Ok(())
+    }
+
+    fn evict(self, site: &str) -> anyhow::Result<()> {
+        let path = format!(
+            "--raw=/api/v1/namespaces/{}/pods/{}/eviction",
+            self.0.namespace,
+            pod(site)
+        );
+        let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": pod(site) } });
+        self.0.send(&["create", &path], &eviction).map(drop)
+    }
+
+    /// Waits until the group and all its pods are ready.
+    pub(super) fn wait_until_ready(self) -> anyhow::Result<()> {
+        let sites = self.field("{.spec.sites[*].name}")?;
+        for site in sites.split_whitespace() {
+            let condition = "-o=jsonpath={.status.conditions[?(@.type=='Ready')].status}";
+            let arguments = ["get", "pod", &pod(site), condition];
+            self.0
+                .wait_until("a pod to be ready", READY_TIMEOUT, &arguments, |ready| ready == "True")?;
+        }
+        self.wait_for("{.status.conditions[?(@.type=='Ready')].status}", |ready| {
+            ready == "True"
+        })
+        .map(drop)
+    }
+
+    /// Returns the primary, as soon as there is one.
+    pub(super) fn primary(self) -> anyhow::Result<String> {
+        self.wait_for("{.status.activeSite}", |site| !site.is_empty())
+    }
+
+    /// Waits until a JSONPath expression on the group satisfies `condition`.
+    pub(super) fn wait_for(self, path: &str, condition: impl Fn(&str) -> bool) -> anyhow::Result<String> {
+        let arguments = ["get", "mysqlfailovergroup", GROUP, &format!("-o=jsonpath={path}")];
+        self.0.wait_until(path, READY_TIMEOUT, &arguments, condition)
+    }
+
+    fn field(self, path: &str) -> anyhow::Result<String> {
+        self.0
+            .kubectl(&["get", "mysqlfailovergroup", GROUP, &format!("-o=jsonpath={path}")])
+    }
+}
+
+fn pod(site: &str) -> String {
+    format!("mysql-{GROUP}-{site}-0")
+}
